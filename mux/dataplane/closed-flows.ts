@@ -7,9 +7,9 @@ import { CLOSED, type FlowTable, TRUSTED } from "./flow-table.js";
 
 /** Share of the trusted quota above which the table is crowded. A table that can grow does so at two thirds. */
 const CROWDED = 3 / 4;
-/** Time in ms without a packet after which a closed connection gives way. TCP has repeated a FIN five times by then. */
+/** Idle time in ms after which a closed connection may be evicted. TCP has retransmitted a FIN five times by then. */
 const QUIET_MS = 10_000;
-/** Number of entries that one call examines. It takes at most 1 to 2 ms. */
+/** Maximum number of entries that one `sweep` examines, which limits it to 1 to 2 ms. */
 const EXAMINED_MAX = 8_192;
 
 export class ClosedFlows {

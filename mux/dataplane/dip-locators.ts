@@ -20,11 +20,9 @@ export class DipLocators {
   readonly formats: Uint8Array;
   /** Host of each slot; 0: unknown. */
   readonly hostIds: Int32Array;
-  /** Number for the tenant of each slot; 0: unknown. */
+  /** Tag that identifies the tenant of each slot's DIP; 0: unknown. */
   readonly tenantTags: Uint32Array;
-  /**
-   * Packets and bytes that the pipeline sent to each slot. `traffic` adds those that the kernel forwarded by itself.
-   */
+  /** Packets and bytes that the pipeline sent to each slot. `traffic` adds those that the kernel forwarded. */
   readonly packets: Float64Array;
   readonly bytes: Float64Array;
   /** Incremented with every change. */
@@ -48,7 +46,7 @@ export class DipLocators {
     return this.#slots.size;
   }
 
-  /** Slots from this one on have never been used. */
+  /** One more than the highest slot that has ever been used. */
   get end(): number {
     return this.#slots.end;
   }
@@ -97,7 +95,7 @@ export class DipLocators {
     this.#tunnels = plan;
     for (let slot = 0; slot < this.end; slot++) {
       if (!this.#slots.isUsed(slot)) continue;
-      const formats = this.#formatsOf(this.hostIds[slot]!); // in use
+      const formats = this.#formatsOf(this.hostIds[slot]!); // the slot is in use
       if (formats === this.formats[slot]) continue;
       this.formats[slot] = formats;
       this.#kernel?.setFormats(slot, formats);
@@ -118,10 +116,10 @@ export class DipLocators {
   /** Calls `visit` for each DIP whose host is known. */
   visitHosts(visit: (hostId: number, slot: number) => void): void {
     for (let slot = 0; slot < this.end; slot++)
-      if (this.#slots.isUsed(slot) && this.hostIds[slot] !== 0) visit(this.hostIds[slot]!, slot); // in use
+      if (this.#slots.isUsed(slot) && this.hostIds[slot] !== 0) visit(this.hostIds[slot]!, slot); // the slot is in use
   }
 
-  /** Slots of the DIPs with these locators. Examines all of them. */
+  /** Returns the slots of the DIPs with these locators. Scans the whole table. */
   slotsOf(locators: readonly AddressWords[]): readonly number[] {
     const wanted = new Set(locators.map((words) => words.join()));
     const slots: number[] = [];

@@ -3,9 +3,9 @@
  * selects the DIP by flow table, stick table and Maglev table.
  *
  * Invariants
- * (S1) With second chance, a TCP flow first seen in mid-stream gets no entry: its host may know an older owner.
- * (S2) When a rule gets another pool, such a flow may belong to the former one. Its segments are dropped for a second.
- *      Until then its host has reported it, and the client repeats them.
+ * (S1) With second chance, a TCP flow first seen in mid-stream gets no entry: it may be at its slot's former owner.
+ * (S2) When a rule gets another pool, a flow first seen in mid-stream may belong to the former pool. Its segments are
+ *      dropped for a second. Its host reports the flow in that time, and the client retransmits.
  * (S3) In a flood, a new flow gets no entry if its next packets find the same DIP without one.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -38,7 +38,7 @@ import type { PinnedFlows } from "./pinned-flows.js";
 import type { MuxTables } from "./tables.js";
 
 export const NO_TAG = -1;
-/** Stands for the DIP slot of an echo request that the MUX handles itself. */
+/** Returned instead of a DIP slot for an echo request that the MUX handles itself. */
 export const OWN_ECHO = 2 ** 30 - 1;
 
 export interface DipSelectorParts {
@@ -59,11 +59,11 @@ export class DipSelector {
   entry = NOT_FOUND;
   /** Entry of the last packet's flow, also of a new one, or `NOT_FOUND`. */
   countedEntry = NOT_FOUND;
-  /** Rule of the last packet. Valid only with `entry`. */
+  /** Rule that the last packet matched. Valid only if `entry` is set. */
   rule = NOT_FOUND;
-  /** Note for the last packet (`lib/packet/backend-tag.ts`), or `NO_TAG`. */
+  /** Backend tag for the last packet's outer header (`lib/packet/backend-tag.ts`), or `NO_TAG`. */
   tag = NO_TAG;
-  /** Hash of the last packet for the tunnel. That of a reply to a SNAT port is its place, which is cheaper. */
+  /** Hash for the last packet's outer header: the flow hash, or the cheaper table hash for a reply to a SNAT port. */
   tunnelHash = 0;
   /** Flow hash of the last ICMP message: the hash of the flow that it quotes, or of its own identifier. */
   icmpHash = 0;
@@ -111,7 +111,7 @@ export class DipSelector {
     }
   }
 
-  /** Sets the note of a sticky client's SYN or datagram, whose DIP no host finds by the hash. Returns `target`. */
+  /** Tags a sticky client's SYN or datagram with its DIP, which a host cannot find by the hash. Returns `target`. */
   #named(rule: number, target: number): number {
     const { rules, dips } = this.#tables;
     const header = this.#header;
@@ -131,13 +131,13 @@ export class DipSelector {
     return entry === NOT_FOUND ? orNoDip(this.#tables.dips.find(dipId)) : this.#byEntry(entry);
   }
 
-  /** True if the VIP is flooded, and the kernel does not remember the parsed packet's flow. */
+  /** True if the VIP is flooded, and the parsed packet belongs to no pending flow of the kernel. */
   #isInFlood(vipId: number, ports: number, hash: number): boolean {
     const { floods } = this.#tables;
     return floods.has(vipId) && !floods.isPending(this.#tableHash(vipId, ports), hash, this.#header.protocol);
   }
 
-  /** True if the flow may not find its member again without an entry. */
+  /** True if `member` is not the one that the hash selects, so that the flow may need an entry to reach it again. */
   #isDispatched(member: number, rule: number, slotHash: number): boolean {
     const { rules } = this.#tables;
     const usual = rules.dispatches(rule)
@@ -146,7 +146,7 @@ export class DipSelector {
     return member !== usual;
   }
 
-  /** For a flow in a flood that goes to the owner of its slot (S3). FastPath needs entries for connections of VIPs. */
+  /** True if a new flow to its slot's owner needs no entry in a flood (S3). Flows from VIPs need one for FastPath. */
   #needsNoEntry(rule: number, vipId: number): boolean {
     const { floods, rules, vips } = this.#tables;
     const { protocol, source0, source1, source2, source3 } = this.#header;
@@ -169,7 +169,7 @@ export class DipSelector {
     return ~DROP.rule_removed;
   }
 
-  /** Sequence number of the parsed packet; 0: it is no segment. */
+  /** Returns the TCP sequence number of the parsed packet; 0 for other protocols. */
   #sequence(batch: PacketBatch): number {
     const { protocol, transportOffset } = this.#header;
     return protocol === PROTOCOL_TCP ? batch.view.getInt32(transportOffset + TCP_SEQUENCE) : 0;
@@ -275,7 +275,7 @@ export class DipSelector {
     return dipSlot;
   }
 
-  /** Gives a closed flow the successor whose SYN the kernel has forwarded, if the report of that was lost. */
+  /** Restores a closed flow's successor from the SYN cache, in case the kernel's report of that SYN was lost. */
   #recoverSuccessor(entry: number, vipId: number, ports: number, now: number): void {
     const flows = this.#flows;
     if (flows.has(entry, HAS_SUCCESSOR)) return;
@@ -284,7 +284,7 @@ export class DipSelector {
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
-  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `tag`. `counts`: by least connections. */
+  /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `tag`. `counts`: use least connections. */
   #memberForSyn(entry: number, tableHash: number, slotHash: number, sequence: number, counts: boolean): number {
     const { rules, members, loads, synCache } = this.#tables;
     const { rule } = this;
@@ -307,7 +307,7 @@ export class DipSelector {
     return member;
   }
 
-  /** Place of the parsed packet's flow in the tables of flows. */
+  /** Returns the hash that indexes the parsed packet's flow in the flow table, the pending flows and the SYN cache. */
   #tableHash(vipId: number, ports: number): number {
     return this.#flows.index.tableHashOf(this.#header, vipId, ports, this.#header.protocol);
   }
@@ -357,7 +357,7 @@ export class DipSelector {
     const rule = ruleOf(owner);
     if (rule === NOT_FOUND) return owner === NO_OWNER ? NOT_FOUND : dips.find(targetOf(owner));
     let member = this.#tables.memberByHash(rule, this.#tables.slotHash(quoted, rule, ports, hash));
-    // as for a segment of the flow
+    // the same fallback as `#balance` uses for a segment in mid-stream
     if (member === NOT_FOUND && protocol === PROTOCOL_TCP && this.#secondChance)
       member = rules.pool(rule).selectResting(hash);
     return member === NOT_FOUND ? NOT_FOUND : members.dipSlot[member]!;

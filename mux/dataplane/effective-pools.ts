@@ -1,17 +1,17 @@
 /**
- * Applies the rule of `serving-members.ts` to the facts of the Managers and to this MUX's own news from the hosts
- * (`mux/hosts/host-health.ts`), because the Managers may be slow or gone. A pool is stored as the Managers would send
- * it if they knew the same. MUXes with the same news therefore have the same Maglev table, and it does not change again
- * when the Managers agree.
+ * Computes *effective pools*: applies `serving-members.ts` to the Managers' pools and to the host health that this MUX
+ * collects itself (`mux/hosts/host-health.ts`), because the Managers may be slow or gone. The result is the pool that
+ * the Managers would send with the same information. MUXes with the same host health therefore have the same Maglev
+ * table, and it does not change again when the Managers catch up.
  *
  * (V1) A host's report on its own members replaces the verdicts of the Managers, in both directions.
- * (V2) While this MUX has Managers, they decide which hosts are silent. Its own suspicion resets no flow, and never
- *      leaves a pool without a member. Without them its probes decide, unless it hears no host of the pool: the fault
- *      may then be its own.
+ * (V2) While this MUX has Managers, they decide which hosts are silent: failed host probes reset no flow, and never
+ *      leave a pool without a member. Without Managers the host probes decide, unless no host of the pool answers: the
+ *      fault may then be this MUX's.
  * (V3) The later term of an active member wins, whoever has begun it. This MUX begins one only without Managers, and
  *      never in a fenced pool.
- * (V4) A host whose agent is stalled or missing keeps its flows. It gets no new ones while a member that is as healthy
- *      has an agent that works.
+ * (V4) A host whose agent is stalled or missing keeps its flows. It gets no new ones while an equally healthy member
+ *      has a working agent.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { given } from "../../lib/core/present.js";
@@ -42,7 +42,7 @@ export interface HostHealth {
   readonly answeringHosts: ReadonlySet<number>;
   /** States of the agents that do not work, by host. */
   readonly lateAgents: ReadonlyMap<number, AgentState>;
-  /** Reports by host, so that a host speaks only for its own backends, and by `memberKey`. */
+  /** Member reports by host id, then by `memberKey`. A host can thus report only on its own backends. */
   readonly reports: ReadonlyMap<number, ReadonlyMap<string, MemberReport>>;
 }
 
@@ -57,13 +57,13 @@ export const NO_FINDINGS: HostHealth = {
 
 export const memberKey = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
 
-/** Pools that this MUX cannot serve, although a MUX with other ways to the hosts might. */
+/** Pools that this MUX cannot serve, although a MUX with other network paths to the hosts might. */
 export interface CutOff {
-  /** Pools without a member that is up and answers, of which a host is silent; fenced pools without Managers. */
+  /** Pools with a silent host and no member that is both healthy and reachable; fenced pools without Managers. */
   readonly pools: ReadonlySet<number>;
-  /** Those of them in which no member would take a new flow from this MUX, not even by failing open. */
+  /** Subset of `pools` in which no member would get a new flow from this MUX, not even by failing open. */
   readonly dead: ReadonlySet<number>;
-  /** True if it has no Managers, and most hosts are silent. */
+  /** True if this MUX has no Managers, and more hosts are silent than answer. */
   readonly isInMinority: boolean;
 }
 
@@ -96,7 +96,7 @@ export class EffectivePools {
     this.#pools.delete(poolId);
   }
 
-  /** The same object until pools or news change. */
+  /** Cached: returns the same object until a pool or the host health changes. */
   get cutOff(): CutOff {
     const { health } = this;
     if (this.#cutOff?.health === health) return this.#cutOff;
@@ -111,14 +111,14 @@ export class EffectivePools {
       const reached = servingMembers(stored).filter((member) => !isSilent(member));
       if (!isFencedOut && reached.some(({ verdict }) => verdict === undefined)) continue;
       pools.add(poolId);
-      // Failing open is for a probe that is wrong. This one has passed on the other side.
+      // Failing open is for a faulty health check. If the Managers saw the check pass, the cause is the partition.
       if (reached.length === 0 || (isInMinority && (isFencedOut || !failsOpen(sent)))) dead.add(poolId);
     }
     this.#cutOff = { health, pools, dead, isInMinority };
     return this.#cutOff;
   }
 
-  /** Term that hosts must learn if they have an earlier one; null: the pool has none that MUXes pass on. */
+  /** Returns the pool's active member and term, to send to hosts with an earlier term. Null: none, or fenced. */
   termOf(poolId: number): ActiveMember | null {
     const active = this.#pools.get(poolId)?.stored.active;
     return active === undefined || active.fenced ? null : active;
@@ -150,12 +150,12 @@ export class EffectivePools {
     const hostId = this.#hostOf(sent.dipId);
     const isSuspect = heedsSilence && silentHosts.has(hostId);
     const heard = hasManagers && sent.silent ? null : this.#reportOn(pool, sent)?.verdict; // (V2)
-    // The Managers, too, let the probed members of a silent host wait. Its reports may arrive while no packet reaches
-    // it.
+    // Like the Managers, treat the health-checked members of a silent host as pending: its reports may still arrive
+    // while no packet reaches it.
     const reported = isSuspect && isHealthChecked && !hasManagers ? "pending" : (heard ?? null);
     const isBack = sent.silent === true && answeringHosts.has(hostId);
     if (reported === null && !isSuspect && !isBack) return sent;
-    // The Managers may have taken it out for another reason than its probe.
+    // Older Managers send only a state, and may have taken the member out for another reason than its health check.
     if (lacksFacts(sent))
       return isSuspect && sent.state === MEMBER_DOWN ? { ...sent, verdict: "failing", silent: true } : sent;
     const { state: _, verdict: stored, order, silent, ...member } = sent;
@@ -175,13 +175,13 @@ export class EffectivePools {
     return this.health.reports.get(this.#hostOf(dipId))?.get(memberKey(poolId, dipId));
   }
 
-  /** (V4) */
+  /** Drains the members whose agents are stalled or missing, if an equally healthy one has a working agent (V4). */
   #withoutAbsent(pool: MuxPoolItem): MuxPoolItem {
     const { lateAgents } = this.health;
     const agentOf = ({ dipId }: MuxPoolMember): AgentState | undefined => lateAgents.get(this.#hostOf(dipId));
     const best = lateAgents.size === 0 ? [] : bestMembers(pool);
     const absent = new Set(best.filter((member) => isAbsent(agentOf(member))));
-    // Only its agent could end the wait for an active member that is pending.
+    // An active member stays pending until its agent reports a health check, which an absent agent never does.
     for (const member of best.length === 0 ? [] : pool.members)
       if (memberIdOf(member) === pool.active?.dipId && member.verdict === "pending" && isAbsent(agentOf(member)))
         absent.add(member);
@@ -190,7 +190,7 @@ export class EffectivePools {
     return { ...pool, members: pool.members.map((member) => (absent.has(member) ? drained(member) : member)) };
   }
 
-  /** (V3) */
+  /** Applies the latest known term. Without Managers, elects a successor if the active member cannot serve (V3). */
   #withTerm(pool: MuxPoolItem): MuxPoolItem {
     const { poolId, active, members } = pool;
     if (active === undefined || active.fenced) return pool;
@@ -199,7 +199,7 @@ export class EffectivePools {
     let term: ActiveTerm = active;
     for (const other of [this.termOf(poolId), ...heard]) if (other && isLaterTerm(other, term)) term = other;
     if (hasManagers && term === active) return pool;
-    // Nobody would end a wait for the former member.
+    // Drop `waiting`: the Managers have not begun this term, or are gone, so they would never end the wait.
     const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
     const mayReturn = isHealing && members.some((member) => member.silent && memberIdOf(member) === term.dipId);
     const dipId = hasManagers || mayReturn ? null : successorIn(this.#withoutAbsent(known));

@@ -30,7 +30,7 @@ import { IP_IN_IP, overheadBytes, preferredFormat, TunnelWriter } from "../../li
 import { buildReset } from "./reset.js";
 import type { SentResets } from "./sent-resets.js";
 
-/** Maximum number of answers per second and sender. */
+/** Rate limits per sender, for "packet too big" errors and for resets or "port unreachable". */
 const TOO_BIG_PER_SECOND = 100;
 const RESETS_PER_SECOND = 100;
 
@@ -84,10 +84,10 @@ export class Encapsulator {
 
   /**
    * Encapsulates the parsed packet, and sends it to the address in the four words at `at`. Returns `NO_FAULT`, or the
-   * number of a drop reason if the packet was not sent. Its sender may then have got an answer.
+   * number of a drop reason if the packet was not sent. The sender may get an ICMP error in that case.
    *
-   * `formats` are those that reach the address. A packet that is too long for the tunnel in UDP takes IP-in-IP if it
-   * may: connections that were opened before a site moved to UDP have segments of this length.
+   * `formats`: the tunnel formats that reach the address. A packet that is too long for UDP falls back to IP-in-IP if
+   * possible: connections that were opened before a site moved to UDP have segments of this length.
    */
   send(
     batch: PacketBatch,
@@ -222,7 +222,7 @@ function sendUnreachable(
   writeUnreachable(out.arena, at, fields, batch.arena, header.offset, headerBytes, totalBytes);
 }
 
-/** The same for IPv6. */
+/** Sends an ICMPv6 error about the parsed packet to its source, from its destination. It is lost if `out` is full. */
 function sendIcmpv6Error(
   batch: PacketBatch,
   header: PacketHeader,

@@ -36,7 +36,7 @@ export interface MuxExplanation {
   /** Destination of the outer header. */
   readonly locator: IpAddress | null;
   readonly drop: DropReason | null;
-  /** The reason, in one sentence. */
+  /** Explanation of the result for the user, in one sentence. */
   readonly why: string;
 }
 
@@ -102,7 +102,7 @@ export function findFlow(tables: MuxTables, flows: FlowTable, tuple: FiveTuple):
 export interface MuxFlowHistory {
   /** Packets that the pipeline has forwarded; 0: the flow table does not have the flow. */
   readonly packets: number;
-  /** Time in ms since this MUX has reset the client's connection; null: it has not, or long ago. */
+  /** Time in ms since this MUX reset the client's connection; null: `SentResets` has no such reset. */
   readonly resetMsAgo: number | null;
 }
 

@@ -45,7 +45,7 @@ import type { Encapsulator } from "./encapsulator.js";
 import type { FlowTable } from "./flow-table.js";
 import type { MuxTables } from "./tables.js";
 
-/** State of a flow whose source is no VIP of the site. */
+/** Value of `redirectedAt` for a flow that is never redirected, for example because its source is no VIP. */
 const NEVER = 1;
 /**
  * Minimum time in ms between two messages about one flow. A message takes 1 ms across the site, and segments are still
@@ -74,7 +74,7 @@ interface End {
 
 /** A DIP that has moved or ended. */
 interface Moved {
-  /** Redirects before this time led to the DIP's former host. */
+  /** Time in ms of the change. Earlier redirects lead to the DIP's former host. */
   readonly at: number;
   /** Position at which the scan will have covered all entries since the change. */
   readonly seenAt: number;
@@ -152,7 +152,7 @@ export class Fastpath {
   tick(now: number, out: PacketBatch): void {
     const tables = this.#tables;
     if (this.#tableEnd !== this.#flows.end) {
-      // All entries have got other numbers.
+      // The flow table was resized, which renumbers all entries: scan all of it again.
       this.#tableEnd = this.#flows.end;
       this.#seenAllAt = this.#position + ROUND;
       for (const [dipId, { at }] of this.#moved) this.#moved.set(dipId, { at, seenAt: this.#seenAllAt });
@@ -184,7 +184,7 @@ export class Fastpath {
     const { members, dips, snat, vips, rules } = this.#tables;
     const flows = this.#flows;
     const at = flows.redirectedAt(entry);
-    // FastPath may have been allowed since the kernel has the flow.
+    // FastPath may have been enabled after the flow was offloaded, so the pipeline must see its segments again.
     if (at === 0 && this.#tables.muxKey !== null && flows.protocol(entry) === PROTOCOL_TCP) flows.takeBack(entry);
     if (at === 0 || at === NEVER || ((now - at) | 0) > REDIRECT_LIFETIME_MS) return;
     const { source, ports, vipId } = flows.key(entry);
@@ -222,7 +222,7 @@ export class Fastpath {
     return hostId === 0 ? null : { dipId, dipSlot, hostId };
   }
 
-  /** Sends a message to the host of each known end. Returns true if there was one, and all messages were sent. */
+  /** Sends a message to the host of each end that is not null. False: both are null, or a message was not sent. */
   #sendMessages(
     kind: FastpathMessage["kind"],
     flow: Pick<FastpathMessage, "source" | "sourcePort" | "destination" | "destinationPort">,
@@ -276,7 +276,7 @@ export class Fastpath {
     batch.clear();
     batch.append(packet);
     const header = this.#header;
-    if (parsePacket(batch.view, 0, packet.length, header) !== NO_FAULT) return false; // never: built just now
+    if (parsePacket(batch.view, 0, packet.length, header) !== NO_FAULT) return false; // cannot fail: just built
     const { dips, hasher } = this.#tables;
     const ports = (port << 16) | port;
     const hash = hasher === null ? 0 : hasher.header(header, ports, header.protocol, DISTRIBUTION_FIVE_TUPLE);

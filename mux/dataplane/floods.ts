@@ -1,12 +1,12 @@
 /**
- * The VIPs that the kernel's program finds flooded (`mux/kernel/bpf/mux-floods.h`). The pipeline treats their new flows
- * as the program does: least connections rests, and while the flood lasts most get no entry.
+ * Tracks the VIPs that the eBPF program finds flooded (`mux/kernel/bpf/mux-floods.h`). The pipeline treats their new
+ * flows as the program does: least connections is suspended, and while the flood lasts most flows get no entry.
  */
 import type { VipId } from "../../lib/core/brands.js";
 import type { KernelTables } from "./kernel-tables.js";
 import type { VipTable } from "./vip-table.js";
 
-/** Time in ms for which a VIP counts as flooded after the kernel has last found it so: `REST_MS` there. */
+/** Time in ms for which a VIP counts as flooded after the last sign of a flood. As `REST_MS` in `mux-floods.h`. */
 const REST_MS = 4_000;
 
 export class Floods {
@@ -32,12 +32,12 @@ export class Floods {
     return this.#foundAt.size > 0 && this.#foundAt.has(vipId);
   }
 
-  /** True while the flood lasts, unless the program leaves segments without an entry to a former process. */
+  /** True if new flows may go without an entry: the VIP is flooded now, and no packets are left to former filters. */
   spares(vipId: number): boolean {
     return this.#foundAt.get(vipId) === this.#now && this.#kernel?.isDeferring !== true;
   }
 
-  /** True if the program has a pending flow with these values. Only an entry would take precedence over it. */
+  /** True if the eBPF program has this flow as a pending one. Only a flow entry would take precedence over that. */
   isPending(tableHash: number, hash: number, protocol: number): boolean {
     return this.#kernel?.pending.has(tableHash, hash, protocol) === true;
   }

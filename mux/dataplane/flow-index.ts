@@ -1,17 +1,17 @@
 /**
  * Finds the entries of the flow table by their keys, as the kernel's program does (`mux/kernel/bpf/mux-entries.h`).
  *
- *     place --> group --> tags     [ t0 t1 t2 t3 t4 t5 t6 | overflow ]    8 bytes; a tag of 0 is a free entry
- *                         entries  [ e0 e1 e2 e3 e4 e5 e6 ]               32 bytes each
+ *     table hash --> group --> tags     [ t0 t1 t2 t3 t4 t5 t6 | overflow ]    8 bytes; a tag of 0 is a free entry
+ *                              entries  [ e0 e1 e2 e3 e4 e5 e6 ]               32 bytes each
  *
- * The *place* of a flow is a keyed hash that costs a fraction of the flow hash. Clients cannot aim at one. It selects a
- * group, a tag, and a bit of `overflow`. The tags of a million flows fit a processor's cache. So a flow with an entry
- * costs one read of main memory, and most flows without one cost none.
+ * The *table hash* of a flow costs a fraction of the flow hash. It is keyed, so clients cannot predict it. It
+ * selects a group, a tag, and a bit of `overflow`. The tags of a million flows fit a processor's cache. So a flow with
+ * an entry costs one read of main memory, and most flows without one cost none.
  *
  * Invariants
- * (I1) An entry never moves, except in `resize`. The program therefore does not miss one that stays.
- * (I2) A flow that finds its group full sets its bit there, and tries another. The bit ends with its last such flow.
- * (I3) An entry becomes valid with its tag.
+ * (I1) An entry never moves, except in `resize`, so a concurrent look-up by the program cannot miss it.
+ * (I2) A flow that finds its group full sets its overflow bit there, and tries another. The last to leave clears it.
+ * (I3) The tag is written last, and makes the entry valid.
  */
 import { assert } from "../../lib/core/assert.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
@@ -35,7 +35,7 @@ const GROUP_BYTES = 8;
 const OVERFLOW_AT = ENTRIES_IN_GROUP;
 /** Number of groups that a flow tries. In a full table, fewer than one flow in a billion finds no room in them. */
 const PROBES_MAX = 32;
-/** A count of overflows that has reached this value stays. */
+/** Overflow counts saturate at this value, and are never decremented from it. */
 const COUNT_MAX = 255;
 
 const tagOf = (tableHash: number): number => (((tableHash & 0xfff) * 255) >> 12) + 1;
@@ -67,7 +67,7 @@ export class FlowIndex {
     this.#prefixes = new Int32Array(2 * this.end);
   }
 
-  /** All entries have lower numbers. */
+  /** Number of entries, free ones included. */
   get end(): number {
     return this.#groups * ENTRIES_IN_GROUP;
   }
@@ -115,7 +115,7 @@ export class FlowIndex {
     return NOT_FOUND;
   }
 
-  /** Returns a new entry for a flow that has none, or `NOT_FOUND` if there is no room. `member`: the whole word. */
+  /** Adds an entry for a flow that has none, and returns it. `NOT_FOUND`: no room. `member`: the `MEMBER` word. */
   add(
     hash: number,
     source: Source,
@@ -155,7 +155,7 @@ export class FlowIndex {
     return entry < this.end && this.#tags[entry + groupOfEntry(entry)] !== 0;
   }
 
-  /** Returns the first entry in use from this one on, or `end`. */
+  /** Returns the first entry in use at or after `from`, or `end`. */
   next(from: number): number {
     const tags = this.#tags;
     const words = this.#tagWords;
@@ -196,7 +196,7 @@ export class FlowIndex {
     this.entries.fill(0, 0, this.end << ENTRY_SHIFT);
     this.#overflows = new Uint8Array(this.#groups * GROUP_BYTES);
     this.#prefixes = new Int32Array(2 * this.end);
-    // Groups have the order of their places, so this writes nearly from the beginning to the end.
+    // Groups are ordered by table hash in both tables, so these writes are nearly sequential.
     for (let former = 0; former < numbers.length; former++) {
       const copy = numbers[former]!;
       if (copy === NOT_FOUND) continue;
@@ -222,7 +222,7 @@ export class FlowIndex {
     return (source0 | source1) === 0 ? source3 : source3 ^ mixWords(source1 ^ this.#key1, source0, 0, 0);
   }
 
-  /** Without the kernel's arrays, the index takes memory of its own for its present size. */
+  /** Uses the kernel's shared arrays if given, and otherwise allocates memory for the present size. */
   #allocate(arrays?: KernelMemory["arrays"]): void {
     const tags = arrays?.flow_tags ?? new ArrayBuffer(this.#groups * GROUP_BYTES);
     this.entries = arrays ? new Int32Array(arrays.flow_entries) : new Int32Array(this.end << ENTRY_SHIFT);

@@ -1,9 +1,8 @@
 /**
- * The order of the entries of the flow table, as lists that are linked through their records.
+ * Keeps the entries of the flow table in order of expiry, as lists that are linked through their records.
  *
- * Queues by age: 0 is untrusted. Each idle time has a queue of trusted flows and one of lingering ones, so that the
- * oldest entry of a queue expires first. A busy flow is moved to the front of its queue only when its time is older
- * than `TOUCH_MS`.
+ * Queue 0 has the untrusted flows. Each idle timeout has a queue of trusted flows and one of lingering ones, so that
+ * the oldest entry of a queue expires first. A busy flow is moved to the front of its queue at most once in `TOUCH_MS`.
  */
 import { IDLE_CLASSES_MAX } from "../../lib/dataplane/idle-classes.js";
 import { NEXT, PREVIOUS, QUEUE_AND_PACKETS, QUEUE_BITS, RECORD_WORDS, SEEN } from "./flow-record.js";
@@ -63,7 +62,7 @@ export class FlowQueues {
     if (isTrusted(queue)) this.trustedSize++;
   }
 
-  /** Follows the entries to their new `numbers`, which are negative for free ones. `end`: number of entries now. */
+  /** Moves each record to its entry's new number after a resize; negative `numbers`: free. `end`: new entry count. */
   renumber(numbers: Int32Array, end: number): void {
     const before = this.records;
     const words = (this.records = new Int32Array(end * RECORD_WORDS));
@@ -78,7 +77,7 @@ export class FlowQueues {
     for (const ends of [this.#newest, this.#oldest]) ends.set(ends.map(renumbered));
   }
 
-  /** Afterwards the entry counts as untrusted. */
+  /** Removes the entry from its queue. `queueOf` then returns `UNTRUSTED` for it. */
   unlink(entry: number): void {
     const words = this.records;
     const at = entry * RECORD_WORDS;

@@ -28,7 +28,7 @@ export const SEEN_BY_KERNEL = ENTRY.seen;
 export const MEMBER_BITS = 0x3f_ffff;
 export const CLASS_SHIFT = 22;
 export const CLASS_BITS = 0x3f;
-/** Stands for the member in a `struct binding` of inbound NAT. Its generation is then the id of the DIP. */
+/** Replaces the member in a `struct binding` of inbound NAT. The generation field then holds the id of the DIP. */
 export const PINNED = 1 << 29;
 
 // Marks of a TCP flow, see `handshakes.ts`.
@@ -36,9 +36,9 @@ export const PINNED = 1 << 29;
 export const CLOSED = 1 << 28;
 /** A SYN with the flow's ports has gone to another member. */
 export const HAS_SUCCESSOR = 1 << 29;
-/** The pipeline need not hear of the flow's packets, except for its end. */
+/** The flow is offloaded: the eBPF program forwards its packets, and reports only its end to the pipeline. */
 export const HANDED_OVER = 1 << 30;
-/** The flow is trusted. The program needs to know that while the process is late. */
+/** The flow is trusted. The eBPF program reads this when it moves flows itself, while the process is late. */
 export const HAS_OPENED = 1 << 31;
 
 // Words of a record.
@@ -51,7 +51,7 @@ export const PREVIOUS = 2;
 export const QUEUE_AND_PACKETS = 3;
 /** Sequence number of the flow's SYN. */
 export const ISN = 4;
-/** State of FastPath. */
+/** FastPath state: 0, `NEVER`, or the time in ms of the last redirect (`fastpath.ts`). */
 export const REDIRECTED = 5;
 export const RECORD_WORDS = 6;
 

@@ -1,8 +1,8 @@
 /**
- * SYNs whose ports have an entry in the flow table already. Such a SYN begins a new connection, or it is a late copy,
- * or it is forged. A MUX sees one direction only and cannot tell at once. The client's next segments show it:
+ * Handles SYNs whose five-tuple already has an entry in the flow table. Such a SYN begins a new connection, or is a
+ * late copy, or is forged. A MUX sees one direction only and cannot tell at once. The client's next segments show it:
  *
- *     SYN, and the pool selects another member -> to that member, noted as the successor of the open connection
+ *     SYN, and the pool selects another member -> to that member, stored as the *successor* of the open connection
  *         a segment that follows this SYN      -> the successor takes over the entry
  *         a reset, after the connection's end  -> to the successor (H4)
  *         any other segment                    -> to the member of the open connection
@@ -13,11 +13,10 @@
  * (H1) A SYN alone never moves an open connection (RFC 5961 §4), and neither does a FIN or a RST before it.
  * (H2) Copies of a SYN go to one member for as long as it takes new connections.
  * (H3) A member that takes no new connections gets no SYN.
- * (H4) A backend that has a leftover with these ports answers the SYN with an ACK. The client's reset must reach it, or
- *      every copy of the SYN meets the same leftover (RFC 9293 §3.5.1).
- * (H5) A handshake that the pipeline has sent on is a pending flow of the kernel, too. A flood takes its untrusted
- * entry
- *      within a round trip, and second chance does not find a member that has left the pool.
+ * (H4) A backend that still has an old connection with these ports answers the SYN with an ACK. The client's reset must
+ *      reach that backend, or every copy of the SYN meets the same old connection (RFC 9293 §3.5.1).
+ * (H5) A handshake that the pipeline forwards also becomes a pending flow in the kernel. A flood evicts its untrusted
+ *      entry within a round trip, and second chance does not find a member that has left the pool.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
@@ -54,17 +53,17 @@ export class Handshakes {
     return !this.#flows.has(entry, CLOSED | HAS_SUCCESSOR) && this.#isValid(entry);
   }
 
-  /** Gives a handshake that its member has not taken to another one. Returns false if there is no room to note that. */
+  /** Moves a handshake that its member has not accepted to `member`. False: the flow table has no room for that. */
   move(entry: number, header: PacketHeader, member: number, sequence: number, now: number): boolean {
     const flows = this.#flows;
-    if (flows.isn(entry) === sequence) flows.setIsn(entry, ~sequence); // the entry is that of an earlier one
+    if (flows.isn(entry) === sequence) flows.setIsn(entry, ~sequence); // else `begin` sees a mere copy
     this.begin(entry, header, member, sequence, now);
     return flows.isLive(entry) && this.memberOfSyn(entry, header, sequence) === member;
   }
 
   /**
-   * Notes that a SYN for the ports of `entry` went to `member`. `header` has the client's address. Returns the entry if
-   * it leads to this member, else `NOT_FOUND`.
+   * Records that a SYN with the five-tuple of `entry` went to `member`. `header` has the client's address. Returns the
+   * entry if it now leads to this member, else `NOT_FOUND`.
    */
   begin(entry: number, header: PacketHeader, member: number, sequence: number, now: number): number {
     const flows = this.#flows;
@@ -72,7 +71,7 @@ export class Handshakes {
     const isValid = this.#isValid(entry);
     flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
-      // It neither makes the flow trusted nor extends its life.
+      // A SYN neither makes the flow trusted nor extends its lifetime.
       flows.setIsn(entry, sequence);
       return entry;
     }
@@ -80,7 +79,7 @@ export class Handshakes {
       if (this.#isCopy(entry, sequence)) return NOT_FOUND; // (H1)
       const successor = flows.insertSuccessor(entry, header, member, generation, now);
       if (successor !== NOT_FOUND) flows.setIsn(successor, sequence);
-      // Without room for a successor, only a connection that its client has closed gives way.
+      // Without room for a successor, the SYN replaces the old connection only if the client has closed it.
       if (successor !== NOT_FOUND || !flows.has(entry, CLOSED)) return NOT_FOUND;
     }
     flows.restart(entry, member, generation, now);
@@ -89,7 +88,7 @@ export class Handshakes {
     return entry;
   }
 
-  /** (H5) Call it when a SYN has gone to the member of this entry. `hash`: the flow hash. */
+  /** Also stores an untrusted entry as a pending flow (H5). Call it after forwarding a SYN. `hash`: the flow hash. */
   keep(entry: number, hash: number, idleClass: number): void {
     const flows = this.#flows;
     if (this.#kernel === null || flows.isTrusted(entry)) return;
@@ -127,18 +126,18 @@ export class Handshakes {
   }
 
   /**
-   * True if a segment belongs to the connection of the SYN with the number `isn`. While the former connection may
-   * be open, only the end of the handshake counts. After it, a later segment may also be the first to arrive.
+   * True if a segment belongs to the connection whose SYN had the sequence number `isn`. While the former connection
+   * may be open, only `isn` + 1 counts. Once it is closed, a later segment may also be the first to arrive.
    */
   #follows(entry: number, isn: number, sequence: number): boolean {
     const flows = this.#flows;
     const distance = (sequence - isn) | 0;
     if (!flows.has(entry, CLOSED)) return distance === 1;
-    // With equal numbers, higher ones are those of a half-closed connection.
+    // If both connections have the same ISN, higher sequence numbers belong to the old, half-closed one.
     return distance >= 0 && distance <= (isn === flows.isn(entry) ? 1 : FIRST_BYTES_MAX);
   }
 
-  /** Some small TCPs begin every connection with the same number, so a SYN after a close is no copy. */
+  /** True for a retransmitted SYN. Never after a close: some small TCP stacks use one ISN for every connection. */
   #isCopy(entry: number, sequence: number): boolean {
     return this.#flows.isn(entry) === sequence && !this.#flows.has(entry, CLOSED) && this.#isValid(entry);
   }

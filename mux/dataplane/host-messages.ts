@@ -33,8 +33,8 @@ import type { StickyAnswers } from "./sticky-answers.js";
 import type { MuxTables } from "./tables.js";
 
 /**
- * Maximum numbers of messages checked per second. Clients can cause some kinds, so each has its own. A thousand hosts
- * with a million pinned flows send 500, and as many busy ones 5,000 about their loads.
+ * Maximum number of signature checks per second, separate for each kind because clients can trigger some kinds. A
+ * thousand hosts send 500 messages/s about a million pinned flows, and 5,000 about their loads when busy.
  */
 const CHECKS_PER_SECOND = [
   [PINNED_FLOWS, 1_000],
@@ -68,7 +68,7 @@ export class HostMessages {
     this.#receivers = receivers;
   }
 
-  /** True if the tunnel packet contains a message. Its host may have the address of a MUX. */
+  /** True if the tunnel packet contains a host's message. The source cannot tell: a host may share a MUX's address. */
   isIn(batch: PacketBatch, outer: PacketHeader): boolean {
     const inner = this.#inner;
     return (
@@ -109,7 +109,7 @@ export class HostMessages {
     return NO_FAULT;
   }
 
-  /** A claim that is refused gets its receipt, too, since its host would wait in vain. */
+  /** Applies a first claim. A refused claim gets a receipt, too, or its host would wait in vain. */
   #firstClaim(content: DataView, dipSlot: number, now: number, out: PacketBatch): number {
     const { fastpath, pinned } = this.#receivers;
     const claim = readFirstClaim(content);
@@ -133,7 +133,7 @@ export class HostMessages {
     return NO_FAULT;
   }
 
-  /** A host speaks only for its own members. */
+  /** Applies reported connection counts. Ignores members that are not at the reporting host. */
   #loads(content: DataView, dipSlot: number): number {
     const { dips, members, loads } = this.#receivers.tables;
     for (const { poolId, dipId, open } of readMemberLoads(content)) {

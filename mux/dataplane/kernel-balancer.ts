@@ -8,8 +8,8 @@
  *     maglev       per slot of these tables      -> member
  *     members      per member                    -> DIP and generations (`members.ts`)
  *
- * The kernel reads while this process writes. A record therefore becomes valid with its last word. The program leaves
- * to the pipeline what finds no room here.
+ * The kernel reads while this process writes, so the word that makes a record valid is written last. Packets whose
+ * records do not fit these tables go to the pipeline.
  */
 import { CANDIDATES_MAX } from "../../lib/dataplane/candidates.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
@@ -37,7 +37,7 @@ interface StoredRule {
   readonly idleClass: number;
   readonly ruleBit: number;
   isMoved: boolean;
-  /** Null: it has found no room. */
+  /** Null: the `pools` array had no room for the rule's pool. */
   readonly pool: StoredPool | null;
 }
 
@@ -51,7 +51,7 @@ interface StoredPool {
   /** Index and size of its part of `maglev`. */
   first: number;
   size: number;
-  /** `DISPATCHES`, `COUNTS` and `STICKS`, which its rules repeat. Known flows then need not read the pool. */
+  /** `DISPATCHES`, `COUNTS` and `STICKS`. Its rules have copies, so that offloaded flows need not read the pool. */
   flags: number;
   readonly rules: Set<StoredRule>;
 }
@@ -64,7 +64,6 @@ export class KernelBalancer {
   readonly #pools: Int32Array;
   readonly #maglev: Int32Array;
   readonly #stored = new Map<number, StoredPool>();
-  /** By `nameOf`. */
   readonly #rules = new Map<string, StoredRule>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
@@ -109,7 +108,7 @@ export class KernelBalancer {
 
   // ---- ports ----
 
-  /** `idleClass`: of its flows in the flow table. `isMoved`: as `RuleTable.isMoved`, until `settleRule`. */
+  /** `idleClass`: class of the rule's idle timeout. `isMoved`: see `RuleTable.isMoved`; `settleRule` clears it. */
   putRule(item: MuxRuleItem, idleClass: number, isMoved: boolean, ruleBit = 0): void {
     const rule = { item, idleClass, ruleBit, isMoved, pool: this.#use(item.poolId) };
     this.#write(rule);
@@ -130,7 +129,7 @@ export class KernelBalancer {
     this.#forget(item);
   }
 
-  /** The flags are as `dispatches`, `counts` and `sticks` of `RuleTable` say. */
+  /** Writes the rule to the table of ports. Its flags must match `dispatches`, `counts` and `sticks` of `RuleTable`. */
   #write({ item, idleClass, ruleBit, isMoved, pool }: StoredRule): void {
     const { distribution = DISTRIBUTION_FIVE_TUPLE } = item;
     const hasAffinity = distribution !== DISTRIBUTION_FIVE_TUPLE;
@@ -172,7 +171,7 @@ export class KernelBalancer {
 
   // ---- pools ----
 
-  /** Stores the Maglev table of a pool that has been added or changed, or else its resting members. */
+  /** Stores the Maglev table of a new or changed pool. If no member gets new flows, stores `Pool.resting` instead. */
   putPool({
     poolId,
     slots,
@@ -180,7 +179,7 @@ export class KernelBalancer {
     resting,
     item,
   }: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
-    // The kernel would drop new flows. Without a table it leaves them to the pipeline, which answers.
+    // With an empty table the kernel would drop new flows. Without one it passes them to the pipeline to reject.
     if (slots.length === 0 && item?.rejects === true) {
       this.#removeTable(poolId);
       this.#setFlags(poolId, item);
@@ -256,7 +255,7 @@ export class KernelBalancer {
     this.#freePools.push(stored.index);
   }
 
-  /** Leaves the size at 0 if there is no room. */
+  /** Allocates `size` slots of `maglev` for the pool. Leaves `stored.size` at 0 if there is no room. */
   #takePart(stored: StoredPool, size: number): void {
     const [free] = this.#freeParts.get(size) ?? [];
     if (free === undefined && this.#partEnd + size > this.#maglev.length) return;
@@ -266,7 +265,7 @@ export class KernelBalancer {
     else this.#unlistPart(free, size);
   }
 
-  /** Free parts at the end of `maglev` go, so that it can shrink. */
+  /** Frees the pool's slots of `maglev`. Free parts at the end are trimmed, so that the array can shrink. */
   #freePart(stored: StoredPool): void {
     if (stored.size === 0) return;
     this.#freeParts.set(stored.size, (this.#freeParts.get(stored.size) ?? new Set()).add(stored.first));
@@ -286,5 +285,5 @@ type RuleKey = Pick<MuxRuleItem, "vipId" | "protocol" | "port">;
 
 const nameOf = ({ vipId, protocol, port }: RuleKey): string => `${vipId} ${protocol} ${port}`;
 
-/** `number`: of a port or a range. */
+/** Returns a key of the table of ports. `number`: a port, or the number of a SNAT range. */
 const keyOf = (kind: number, protocol: number, number: number): number => kind | (protocol << 16) | number;

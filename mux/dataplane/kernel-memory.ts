@@ -12,7 +12,7 @@ export interface KernelMemory {
   readonly sizes: TableSizes;
   readonly shared: ArrayBuffer;
   readonly arrays: Readonly<Record<MapName, ArrayBuffer>>;
-  /** Accesses that no processor moves past the others. */
+  /** Atomic accesses, which the processor does not reorder with other loads and stores. */
   readonly ordered: {
     load(words: Int32Array, at: number): number;
     store(words: Int32Array, at: number, value: number): number;
@@ -43,7 +43,7 @@ export const KERNEL_LAYOUT = {
 export const NEW_FLOW_BEGUN = 0;
 export const NEW_FLOW_CONFIRMED = 1;
 export const NEW_FLOW_KINDS = lengths.queue.new_flows;
-/** Number of records that can wait per queue and kind. Further ones replace them. */
+/** Number of unread new-flow records per queue and kind. Further records overwrite the oldest. */
 export const NEW_FLOWS_PER_QUEUE = maps.new_flows.entries / NEW_FLOW_KINDS;
 /** Number of samples that can wait per queue. Further samples are lost. */
 export const SAMPLES_PER_QUEUE = maps.samples.entries;

@@ -4,9 +4,9 @@
  * in force when its method returns.
  *
  * Invariants
- * (K1) A record never moves, and is changed in place. The program therefore does not miss one that stays.
- * (K2) A bucket counts the records that have found no room in it. A search then goes on in the next one. After four
- *      such buckets the program leaves the packet to the pipeline.
+ * (K1) A record never moves, and is changed in place, so a concurrent look-up by the program cannot miss it.
+ * (K2) A bucket counts the records that overflowed from it. If there are any, a search continues in the next bucket.
+ *      After four such buckets the program leaves the packet to the pipeline.
  */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
@@ -39,7 +39,7 @@ export class KernelPorts {
   readonly #words: Int32Array;
   readonly #bytes: Uint8Array;
   #mask: number;
-  /** Records without room, by `nameOf`. They stay with the pipeline until the table gets another size. */
+  /** Records that did not fit, by `nameOf`. The pipeline handles their packets until the table is resized. */
   readonly #spilled = new Map<string, PortRecord>();
 
   constructor({ arrays, sizes, ordered }: KernelMemory) {
@@ -58,7 +58,7 @@ export class KernelPorts {
       return;
     }
     const owner = (at + PORT.owner) * WORD_BYTES;
-    this.#bytes[owner + OWNER.flags] = options.flags; // before the pool, of whose move it may warn
+    this.#bytes[owner + OWNER.flags] = options.flags; // before `target`: `IS_MOVED` must precede the new pool
     this.#bytes[owner + OWNER.distribution] = options.distribution;
     this.#bytes[owner + OWNER.idle_class] = options.idleClass;
     this.#bytes[owner + OWNER.rule_bit] = options.ruleBit;
@@ -91,7 +91,7 @@ export class KernelPorts {
     for (const record of before) this.put(...record);
   }
 
-  /** Tells the program how many records to compare in the bucket of this one. */
+  /** Updates `end` of the bucket with the record at `at`: the number of records that the eBPF program compares. */
   #setEnd(at: number): void {
     const bucket = at - (at % BUCKET.words);
     let end = MUX_BPF.lengths.port_bucket.ports;
@@ -138,7 +138,7 @@ export class KernelPorts {
     return NOT_FOUND;
   }
 
-  /** Counts a new record, and returns a free place for it. `NOT_FOUND`: there is none. */
+  /** Counts a new record, and returns the offset of a free one. `NOT_FOUND`: all probed buckets are full. */
   #take(id: number, key: number): number {
     const words = this.#words;
     this.size++;

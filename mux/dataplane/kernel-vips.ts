@@ -1,6 +1,6 @@
 /**
  * The VIPs by address, for the kernel's program (`find_vip` in `mux/kernel/bpf/balance.h`): open addressing in shared
- * memory. A record never moves and becomes valid with its id, so the program does not miss one that stays.
+ * memory. A record never moves, and its id is written last, so a concurrent look-up by the program cannot miss it.
  */
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -9,14 +9,14 @@ import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 
 const VIP = KERNEL_LAYOUT.vip_address;
 const PROBES_MAX = 32;
-/** Id of a record that is free, and at which a search goes on. */
+/** Tombstone: id of a deleted record, past which a search continues. */
 const REMOVED = -1;
 
 export class KernelVips {
   readonly #ordered: KernelMemory["ordered"];
   readonly #words: Int32Array;
   #mask: number;
-  /** All VIPs by address, also those that have found no room. Their packets are for the pipeline. */
+  /** All VIPs by address, including those that did not fit the table. The pipeline handles the packets of those. */
   readonly #all = new Map<string, readonly [address: AddressWords, vipId: number, slot: number]>();
 
   constructor({ arrays, sizes, ordered }: KernelMemory) {
@@ -45,7 +45,7 @@ export class KernelVips {
       this.#words[this.#at(index) + VIP.id] = 0;
   }
 
-  /** Writes the table again with this many places. The program must not read it meanwhile. */
+  /** Rebuilds the table with `capacity` records. The eBPF program must not read it meanwhile. */
   resize(capacity: number): void {
     if (capacity === this.#mask + 1) return;
     this.#words.fill(0, 0, capacity * VIP.words);
@@ -62,7 +62,7 @@ export class KernelVips {
     this.#ordered.store(this.#words, at + VIP.id, vipId);
   }
 
-  /** Returns the first place in the search for this address that passes the test, or `NOT_FOUND`. */
+  /** Returns the first index in the probe sequence of this address that passes the test, or `NOT_FOUND`. */
   #find(address: AddressWords, test: (index: number) => boolean): number {
     const home = mixWords(address[0], address[1], address[2], address[3]) & this.#mask;
     for (let index = home; index < home + PROBES_MAX; index++) if (test(index)) return index;
@@ -74,7 +74,7 @@ export class KernelVips {
   }
 
   #idAt(index: number): number {
-    return this.#words[this.#at(index) + VIP.id]!; // masked
+    return this.#words[this.#at(index) + VIP.id]!; // `#at` keeps the index in range
   }
 
   #isUsed(index: number): boolean {

@@ -6,8 +6,8 @@
  * stale.
  *
  *     member goes down    other protocols move at once; TCP flows stay, or are reset if the pool says so
- *     another one is up   the same for other protocols, if the member got them while all were down (fail open)
- *     host is silent      the same, if the member drains or has left
+ *     another one is up   other protocols move, if the member got them while all were down (fail open)
+ *     host is silent      other protocols move, if the member drains or has left
  *     drain is over       all flows end
  *     DIP ends            all flows are stale: the Maglev table selects another DIP
  */
@@ -24,7 +24,7 @@ import type { KernelTables } from "./kernel-tables.js";
 const { member: MEMBER } = KERNEL_LAYOUT;
 /** State of a member that has left its pool while flows may still refer to it. */
 const GONE = 255;
-/** Stands for no pool, for flows that keep their DIP whatever the rules say. Pool ids begin with 1. */
+/** Pool id of the slots for pinned flows, which keep their DIP whatever the rules say. Real pool ids begin with 1. */
 const NO_POOL = 0;
 
 export class MemberTable {
@@ -55,7 +55,7 @@ export class MemberTable {
     return this.#slots.size - this.#goneCount;
   }
 
-  /** Slots from this one on have never been used. */
+  /** One more than the highest slot that has ever been used. */
   get end(): number {
     return this.#slots.end;
   }
@@ -97,7 +97,7 @@ export class MemberTable {
     for (const member of down) if (!serving.has(member)) this.#raise(this.find(pool.poolId, member.dipId), false, true);
   }
 
-  /** Ends the membership of those who are in the pool now, but not after the change. `after` null: it is removed. */
+  /** Marks the members of `pool` that are not in `after` as gone. `after` null: the pool is deleted. */
   takePool(pool: MuxPoolItem, after: MuxPoolItem | null): void {
     const staying = new Set(after?.members.map(({ dipId }) => dipId));
     for (const { dipId } of pool.members) if (!staying.has(dipId)) this.#leave(pool.poolId, dipId);

@@ -94,7 +94,7 @@ export interface MuxDataplane extends PacketProcessor {
   readonly telemetry: Telemetry;
   /** Current numbers of packets that the pipeline dropped, in the order of `DROP_REASONS`. */
   readonly drops: Float64Array;
-  /** Keeps flows in these scopes away from the kernel's program, so that their packets pass `process`. */
+  /** Stops the eBPF program from forwarding flows in these capture scopes, so that their packets pass `process`. */
   watch(scopes: readonly CaptureScope[]): void;
   /** Capacity of the tables. The MUX reports it when it joins. */
   readonly capacity: { readonly rules: number; readonly snatRanges: number };
@@ -102,7 +102,7 @@ export interface MuxDataplane extends PacketProcessor {
   readonly peers: Pick<PeerChannel, "report" | "counts" | "heard" | "knownCount" | "isSettled">;
   /** Also sends the messages to peers that will be due within `earlyMs`. */
   tick(nowMs: number, out: PacketBatch, earlyMs?: number): void;
-  /** Says that the process has not run for `lateMs` until now. Peers and busy flows do not age in that time. */
+  /** Reports that the process was stalled for `lateMs` until now. Peers and busy flows do not age in that time. */
   wasLate(lateMs: number, nowMs: number): void;
   /** Number of packets that process and kernel have received, except the messages of peers. */
   clientPackets(): number;
@@ -110,7 +110,7 @@ export interface MuxDataplane extends PacketProcessor {
   relayed(): { readonly out: number; readonly in: number };
   /** Number of SYNs that a host has returned and that went to another member, since the start. */
   redispatched(): number;
-  /** The VIPs that are flooded now (`floods.ts`), and the number of packets that have found no state in a flood. */
+  /** The VIPs that are flooded now (`floods.ts`), and the number of packets without a flow entry during floods. */
   floods(): { readonly vips: readonly IpAddress[]; readonly packets: number };
   readonly hasStickyClients: StickTable["isFilled"];
   /** True if clients have lately found no room in the stick table. */
@@ -138,7 +138,7 @@ export interface MuxDataplane extends PacketProcessor {
   packetsFor(vipId: VipId): number;
   /** True if the VIP is in the tables, whether announced or not. */
   hasVip(vip: IpAddress): boolean;
-  /** Null: without `kernel`. */
+  /** Null if `MuxDataplaneOptions.kernel` was not given. */
   readonly kernelTables: ResizableTables | null;
   /** Returns what the kernel's program has forwarded and dropped by itself. All other counters include it. */
   forwardedByKernel(): KernelTotals;
@@ -146,7 +146,7 @@ export interface MuxDataplane extends PacketProcessor {
 
 /** The tables in the memory of the kernel. */
 export interface ResizableTables {
-  /** Numbers of records that they need. Flows count if they are trusted, so that a flood makes nothing grow. */
+  /** Number of records in use per table. Only trusted flows count, so that a flood makes no table grow. */
   used(): Omit<ArraySizes, "routes" | "pendingBuckets">;
   /** True if flows get no entry because the table has no room at its present size. */
   isFull(): boolean;
@@ -233,7 +233,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     },
     reset: (filter, answer) => {
       readNewFlows();
-      // These flows do not refer to entries. All of them select a member again, which is mostly the same one.
+      // Pending flows are not filtered: all of them select a member again, which is mostly the same one.
       kernel?.pending.forgetAll();
       let count = 0;
       for (let entry = flowTable.next(0); entry < flowTable.end; entry = flowTable.next(entry + 1)) {

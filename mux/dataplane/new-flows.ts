@@ -1,14 +1,14 @@
 /**
- * Pending flows: those that the kernel's program has begun by itself (`mux/kernel/bpf/mux-choose.h`). They get here the
- * same entries in the flow table as if their packets had passed the pipeline.
+ * Reads the eBPF program's reports of *pending* flows, which it has begun by itself (`mux/kernel/bpf/mux-choose.h`).
+ * They get the same entries in the flow table as if their packets had passed the pipeline.
  *
- *     first segment, FIN, RST   -> record BEGUN       -> untrusted entry, or its mark
+ *     first segment, FIN, RST   -> record BEGUN       -> untrusted entry, or the mark `CLOSED`
  *     second packet             -> record CONFIRMED   -> trusted entry, handed over to the program
  *     first datagram            -> no record          -> adopted if the pipeline looks for its flow
  *
- * Read the records before packets are processed and before the tables change. At a high rate of SYNs most records of
- * the first kind are lost. The second kind has its own room, and suffices. The program repeats it every second until
- * the flow is handed over. SYNs fill at most half of the untrusted quota, which leaves room for the second kind.
+ * Read the records before packets are processed and before the tables change. At a high rate of SYNs most BEGUN records
+ * are lost. CONFIRMED records have their own ring, and suffice: the program repeats them every second until the flow is
+ * handed over. SYNs fill at most half of the untrusted quota, which leaves room for confirmed flows.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
@@ -31,9 +31,9 @@ export class NewFlows {
   readonly #handshakes: Handshakes;
   readonly #fastpath: Pick<Fastpath, "exempt">;
   readonly #header = createPacketHeader();
-  /** A record for a flow that the program has not reported. */
+  /** Scratch `new_flow` record that `adopt` fills for a flow that the eBPF program has not reported. */
   readonly #adopted = new Int32Array(NEW_FLOW.words);
-  /** True if records of the first kind have just been lost. */
+  /** True if the last `read` lost `NEW_FLOW_BEGUN` records, which also report FINs and RSTs. */
   #mayLackEnds = false;
 
   readonly #begin = (words: Int32Array, at: number): void => {
@@ -58,7 +58,7 @@ export class NewFlows {
     let entry = this.#find(words, at);
     if (this.#isOutdated(words, at)) return;
     if (entry === NOT_FOUND) entry = this.#insert(this.#header, words, at);
-    // The pipeline may have begun the flow elsewhere at the same time. The program then follows the entry.
+    // The pipeline may have chosen another member at the same time. Its entry wins, also in the eBPF program.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
     if (this.#mayLackEnds && this.#kernel.pending.isClosed(flows.index.tableHashAt(entry))) flows.mark(entry, CLOSED);
@@ -85,7 +85,7 @@ export class NewFlows {
     this.#kernel.drainNewFlows(NEW_FLOW_CONFIRMED, this.#confirm);
   }
 
-  /** Asks the kernel for a flow of datagrams that has no entry. Returns its new entry, or `NOT_FOUND`. */
+  /** Creates an entry for a UDP flow that is only pending in the kernel. Returns the entry, or `NOT_FOUND`. */
   adopt(hash: number, header: PacketHeader, vipId: number, ports: number): number {
     const record = this.#adopted;
     const id = NEW_FLOW.id;
@@ -97,9 +97,7 @@ export class NewFlows {
     return this.#kernel.pending.readDatagrams(tableHash, record) ? this.#insert(header, record, 0) : NOT_FOUND;
   }
 
-  /**
-   * True if the program has since sent the report's flow to another member (`mux-returns.h`, B3). Call `#find` first.
-   */
+  /** True if the eBPF program has since redispatched the record's flow (`mux-returns.h`, B3). Call `#find` first. */
   #isOutdated(words: Int32Array, at: number): boolean {
     const id = at + NEW_FLOW.id;
     const [vipId, ports] = [words[id + ID.vip_id]!, words[id + ID.ports]!];
@@ -121,7 +119,7 @@ export class NewFlows {
     return this.#flows.index.find(header, words[id + ID.vip_id]!, ports, header.protocol);
   }
 
-  /** Returns the member to which the record's flow goes. `NOT_FOUND`: the DIP of an inbound NAT port can get none. */
+  /** Returns the member slot of the record's flow. `NOT_FOUND`: inbound NAT to an unknown DIP, or no free slot. */
   #memberOf(words: Int32Array, at: number): number {
     const member = words[at + NEW_FLOW.binding + BINDING.member]!;
     if (member !== PINNED) return member;

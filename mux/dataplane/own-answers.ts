@@ -2,7 +2,7 @@
  * Answers that a MUX gives in the name of a VIP, as a server does for its address:
  *
  *     echo request                        -> echo reply, while a backend is up
- *     datagram to a port of traceroute    -> "port unreachable", likewise
+ *     datagram to a port of traceroute    -> "port unreachable", while a backend is up
  *     SYN or datagram to any closed port  -> reset or "port unreachable", if the VIP rejects them
  *
  * Invariants
@@ -29,7 +29,7 @@ import type { MuxTables } from "./tables.js";
 /** Maximum numbers of answers per second (A2). Linux, too, sends at most 1,000 ICMP errors. */
 const OF_SENDER_PER_SECOND = 100;
 const OF_VIP_PER_SECOND = 1_000;
-/** traceroute begins at the first of these, and takes the next one for each of its 90 datagrams. */
+/** Destination ports of traceroute, which increments the port for each of its 90 datagrams. */
 const TRACEROUTE_PORTS = { first: 33_434, last: 33_534 };
 
 type Filter = (header: PacketHeader) => boolean;
@@ -44,7 +44,7 @@ export class OwnAnswers {
   readonly #tables: MuxTables;
   readonly #encapsulator: Encapsulator;
   readonly #senders: AnswerLimit;
-  /** Made with a VIP's first answer. */
+  /** ACLs and rate limit of each VIP, created on first use. */
   readonly #gates = new WeakMap<VipAnswers, Gate>();
 
   constructor(tables: MuxTables, encapsulator: Encapsulator, seed: number) {
@@ -66,7 +66,7 @@ export class OwnAnswers {
     return NO_FAULT;
   }
 
-  /** True if the VIP refuses such a packet when no rule has its port. */
+  /** True if the VIP answers this packet with a reset or "port unreachable" when no rule has its port. */
   refuses(header: PacketHeader, vipId: number): boolean {
     const answers = this.#tables.answers.get(vipId);
     if (answers === undefined) return false;
@@ -74,7 +74,7 @@ export class OwnAnswers {
     return answers.rejects || (isToTraceroutePort(header) && answers.ping && this.#isUp(answers));
   }
 
-  /** True for the last hop of a traceroute to a port that is lent for SNAT. Its host would give no answer. */
+  /** True for the last hop of a traceroute to a port in a SNAT range. The range's host would not answer. */
   endsTrace(header: PacketHeader, vipId: number): boolean {
     if (header.ttl !== 1 || !isToTraceroutePort(header)) return false;
     return this.#tables.snat.find(vipId, PROTOCOL_UDP, header.destinationPort) !== 0 && this.refuses(header, vipId);
@@ -82,7 +82,7 @@ export class OwnAnswers {
 
   /** Answers a packet that the VIP `refuses`. */
   refuse(batch: PacketBatch, header: PacketHeader, vipId: number, now: number, out: PacketBatch): void {
-    const answers = this.#tables.answers.get(vipId)!; // else it refuses nothing
+    const answers = this.#tables.answers.get(vipId)!; // `refuses` has found it
     if (this.#admit(answers, header, now) === NO_FAULT) this.#encapsulator.reject(batch, header, now, out);
   }
 
@@ -112,7 +112,7 @@ const gateOf = ({ security, region }: VipAnswers): Gate => ({
   limit: new TokenBucket(OF_VIP_PER_SECOND, OF_VIP_PER_SECOND),
 });
 
-/** The first rule that matches decides. Peers that are no prefixes never match a client of a VIP. */
+/** Compiles security rules to a filter; the first match decides. A rule whose peer is no IP prefix never matches. */
 function filterOf(items: readonly SecurityRuleItem[]): Filter {
   if (items.length === 0) return () => true;
   const rules = items.map((item) => ({ ...item, ports: item.ports.map(portsIn), prefix: parsePrefix(item.peer) }));

@@ -17,7 +17,7 @@ export class PacketSamples {
     this.#until = oneIn;
   }
 
-  /** Counts an outgoing packet, and samples it if it is its turn. */
+  /** Counts an outgoing packet, and adds every `oneIn`-th one to the sketch. */
   sample(header: PacketHeader, vipId: number): void {
     if (this.#oneIn === 0 || --this.#until !== 0) return;
     this.#until = this.#oneIn;

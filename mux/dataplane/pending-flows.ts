@@ -35,7 +35,7 @@ export class PendingFlows {
     if (at !== NOT_FOUND) this.#words[at + PENDING.table_hash] = ~tableHash;
   }
 
-  /** Stores a flow that has had one packet, as `store_pending` does. `word`: its member and its idle class. */
+  /** Stores a flow that has had one packet, like `store_pending` in `mux-pending.h`. `word`: member and idle class. */
   store(tableHash: number, hash: number, word: number, generation: number): void {
     const words = this.#words;
     const first = (tableHash & this.#mask) * BUCKET.words;
@@ -52,7 +52,7 @@ export class PendingFlows {
     this.#tags[tableHash & this.#mask] = tags;
   }
 
-  /** True if the program would follow a pending flow with this place and flow hash. */
+  /** True if an unexpired pending flow has this table hash and flow hash. */
   has(tableHash: number, hash: number, protocol: number): boolean {
     return this.#findLive(tableHash, hash, protocol) !== NOT_FOUND;
   }
@@ -62,16 +62,14 @@ export class PendingFlows {
     return at !== NOT_FOUND && (this.#words[at + PENDING.member]! & IS_CLOSED) !== 0;
   }
 
-  /** True if the program has sent the flow's SYN on, to another member than this one. */
+  /** True if the eBPF program has redispatched the flow's SYN to a member other than `member`. */
   hasLeft(tableHash: number, member: number): boolean {
     const at = this.#find(tableHash);
     const word = at === NOT_FOUND ? 0 : this.#words[at + PENDING.member]!;
     return (word & IS_RETURNED) !== 0 && (word & MEMBER_BITS) !== member;
   }
 
-  /**
-   * Completes a `new_flow` record of datagrams that has only its id. Returns false if there is no such pending flow.
-   */
+  /** Completes a `new_flow` record that has only its id from the pending UDP flow. False: there is no such flow. */
   readDatagrams(tableHash: number, record: Int32Array): boolean {
     const at = this.#findLive(tableHash, record[NEW_FLOW.id + ID.hash]!, PROTOCOL_UDP);
     if (at === NOT_FOUND) return false;
@@ -83,7 +81,7 @@ export class PendingFlows {
     return true;
   }
 
-  /** `find_pending` in `mux-pending.h`. */
+  /** Returns the offset of an unexpired pending flow, or `NOT_FOUND`. Must match `find_pending` in `mux-pending.h`. */
   #findLive(tableHash: number, hash: number, protocol: number): number {
     const at = this.#find(tableHash);
     if (at === NOT_FOUND) return NOT_FOUND;

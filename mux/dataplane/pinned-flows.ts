@@ -66,7 +66,7 @@ export class PinnedFlows {
   }
 
   /**
-   * Returns the entry for a packet of inbound NAT. A known flow keeps its DIP, and a new one goes to `dipId`.
+   * Returns the entry for a packet of inbound NAT. A flow with an entry keeps its DIP, and a new one goes to `dipId`.
    * `NOT_FOUND`: the packet goes to `dipId` without an entry.
    */
   toDip(
@@ -119,7 +119,7 @@ export class PinnedFlows {
     return flows.isLive(entry) ? entry : NOT_FOUND; // the quota was full
   }
 
-  /** Handles the flows in a message about the DIP. Returns `NO_FAULT` or the number of a drop reason. */
+  /** Applies a host's report of pinned or orphaned flows of the DIP. Returns `NO_FAULT` or a drop reason's number. */
   receive(named: readonly ReportedFlow[], dipSlot: number, areOrphaned: boolean, now: number): number {
     let verdict = NO_FAULT;
     for (const flow of named) {
@@ -132,9 +132,9 @@ export class PinnedFlows {
   }
 
   /**
-   * Gives flows to the member that claims them (K1, K2). `areNew`: an entry that they have is of an earlier flow, and
-   * may have the short idle time of its rule. Hosts repeat their claims only once a minute. Returns the flows that DIPs
-   * of other locators have lost.
+   * Assigns UDP flows to the member that claims them (K1, K2 in `claimed-flows.ts`). `areNew`: replace existing
+   * entries, which are of earlier flows and may have their rule's short idle time, while hosts repeat claims only once
+   * a minute. Returns the flows that DIPs at other locators have lost.
    */
   claim(named: readonly ReportedFlow[], dipSlot: number, areNew: boolean, now: number): readonly LostFlow[] {
     const { vips, dips, members } = this.#tables;
@@ -162,7 +162,7 @@ export class PinnedFlows {
     return lost;
   }
 
-  /** Looks for a reported flow, and puts it into `#flow`. Null: its VIP is not known. */
+  /** Looks up a reported flow, and fills `#flow` with its addresses. Null: its VIP is unknown. */
   #find({ remote, vip, remotePort, vipPort, protocol }: ReportedFlow): Reported | null {
     const { vips, hasher } = this.#tables;
     const vipSlot = vips.find(...vip);
@@ -186,11 +186,11 @@ export class PinnedFlows {
     if (ofVip !== ofDip && ofVip !== 0 && ofDip !== 0) return false; // 0: the Managers are of an older build
     const [vipId, dipId] = [vips.vipId(vipSlot), dips.dipId(dipSlot)];
     const pool = this.#flow.protocol === PROTOCOL_TCP ? this.#poolOf(vipId, ports) : null;
-    // Such a connection is an ordinary one of its member, and ends with the others.
+    // If the DIP is in the rule's pool, the connection is bound to that member, and ends with its other flows.
     let ofPool = pool === null ? NOT_FOUND : members.find(pool.poolId, dipId);
     if (members.resets[ofPool] === 1) {
       if (!members.hasLeft(ofPool) || storedMember === ofPool) return true;
-      ofPool = NOT_FOUND; // the DIP left this pool long ago, and the connection is of the rule's former one
+      ofPool = NOT_FOUND; // the DIP left this pool long ago: the connection is of the rule's former pool
     }
     const entry =
       known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== storedMember && this.#isHearsay(known))
@@ -206,15 +206,15 @@ export class PinnedFlows {
     return rule === NOT_FOUND ? null : this.#tables.rules.pool(rule);
   }
 
-  /** True if this MUX knows the flow only from a report. Its client may have used the ports again since. */
+  /** True if the entry comes only from a host's report. The client may have reused the ports since. */
   #isHearsay(entry: number): boolean {
     const flows = this.#flows;
     return flows.packets(entry) === 0 && flows.isn(entry) === 0 && !flows.has(entry, HANDED_OVER);
   }
 
   /**
-   * Gives a valid entry to the DIP in `dipSlot`, if its host has chosen that one among the DIPs of a locator (T2). The
-   * flow then ends with that member, and not with the one that this MUX had chosen. `NOT_FOUND`: the quota was full.
+   * Corrects a valid entry to the DIP in `dipSlot`, if the host chose another DIP of the same locator than this MUX
+   * (T2). The flow then ends with the member that really has it. Returns the entry; `NOT_FOUND`: the quota is full.
    */
   #correct(entry: number, dipSlot: number, now: number): number {
     const { members, dips } = this.#tables;
@@ -238,7 +238,7 @@ export class PinnedFlows {
     if (!dips.haveSameLocator(members.dipSlot[member]!, dipSlot)) return; // the entry is valid
     const dipId = members.dipId(member);
     const pool = this.#poolOf(vips.vipId(vipSlot), ports);
-    // Only a connection of a rule has a second chance.
+    // TCP needs a rule for second chance to find the real owner. UDP stays while its member gets new flows.
     const isOver = protocol === PROTOCOL_TCP ? pool !== null : !pool?.takesFlows(members.find(pool.poolId, dipId));
     if (isOver) this.#flows.release(entry);
   }

@@ -15,7 +15,7 @@
  * Invariants
  * (P1) A packet is relayed to another MUX at most once: a packet from a peer is never relayed.
  * (P2) Processing a packet allocates nothing, except for the MUX's own answers, whose rate is limited. Numbers are
- * signed 32-bit words in typed arrays and in `header`, which is reused for each packet.
+ *      signed 32-bit words in typed arrays and in `header`, which is reused for each packet.
  */
 import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import { DROP, DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
@@ -147,7 +147,7 @@ export class MuxPipeline {
     return this.#relay.counts;
   }
 
-  /** Returns the number of packets without an owner that would be relayed or refused now. */
+  /** Returns how many more packets to closed ports the rate limit allows to be relayed or refused now. */
   relayCredit(nowMs: number): number {
     return this.#relay.credit(nowMs | 0);
   }
@@ -170,7 +170,7 @@ export class MuxPipeline {
 
   tick(nowMs: number, out: PacketBatch, earlyMs = 0): void {
     const now = nowMs | 0;
-    // first, since it sends few messages and they are urgent; redirects may fill the rest of the batch
+    // Peer messages go first: they are few and urgent, and FastPath messages may fill the rest of the batch.
     this.peers.tick(nowMs, out, earlyMs);
     this.fastpath.tick(now, out);
     this.#sticky.tick(now, out);
@@ -232,7 +232,7 @@ export class MuxPipeline {
     return drop;
   }
 
-  /** A MUX with a lease has all rules that are in force, so it refuses without asking a peer. */
+  /** Relays or refuses a packet that matches no rule. A MUX with a lease has all rules, so it refuses at once. */
   #toClosedPort(
     batch: PacketBatch,
     vipId: number,
@@ -311,7 +311,7 @@ export class MuxPipeline {
     const header = this.#header;
     const { protocol } = header;
     const isFirst = (header.fragment & FRAGMENT_OFFSET_MASK) === 0;
-    // before the relay, whose answer "too big" depends on the type of an ICMP message
+    // Parse before relaying: whether the relay may answer "too big" depends on the type of an ICMP message.
     const fault = isFirst ? parseFirstFragment(batch.view, header) : NO_FAULT;
     const collector = isRelayed ? -1 : this.#relay.fragmentCollector(header); // (P1)
     if (collector >= 0) return this.#relay.send(batch, header, collector, 0, now, out);
@@ -368,7 +368,7 @@ export class MuxPipeline {
     const family = tunnelledFamily(batch.view, header);
     if (!this.#encapsulator.isOwn(header) || isFragment(header.fragment)) return DROP.no_vip;
     if (isIcmp(header)) {
-      this.#kernel?.examineDips(); // it may just have begun to use the path
+      this.#kernel?.examineDips(); // the eBPF program may just have begun to use the path
       return this.#tunnelErrors.take(batch.view, header, now);
     }
     if (this.#messages.isIn(batch, header)) {
@@ -391,7 +391,7 @@ export class MuxPipeline {
     return drop === NO_FAULT ? this.#uncount() : drop;
   }
 
-  /** Removes the parsed packet from the received traffic, which is then 0 in an idle site. */
+  /** Subtracts a control message from the received traffic, so that the counters stay at 0 in an idle site. */
   #uncount(): number {
     this.#counts[RECEIVED_PACKETS]!--;
     this.#counts[RECEIVED_BYTES]! -= this.#header.totalBytes;

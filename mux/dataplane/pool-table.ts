@@ -24,7 +24,7 @@ export class Pool {
   readonly poolId: PoolId;
   /** Number of rules that refer to the pool. */
   uses = 0;
-  /** Number of rule bits that its rules have got so far. */
+  /** Number of rule bits assigned to the pool's rules so far (`RuleTable.ruleBits`). */
   ruleBitsGiven = 0;
   /** Null: a rule refers to the pool, but the pool does not exist. */
   item: MuxPoolItem | null = null;
@@ -32,9 +32,9 @@ export class Pool {
   slots: Uint16Array = NO_SLOTS;
   /** Slots of the members in the member table. */
   members: Int32Array = NO_MEMBERS;
-  /** Slots of the members that may have flows, if none takes new ones; else empty. */
+  /** While no member gets new flows: slots of the members that may still have open ones. Otherwise empty. */
   resting: Int32Array = NO_MEMBERS;
-  /** The agentless member's DIP for each slot of a carrier DIP. */
+  /** Maps the slot of each carrier DIP to the id of the agentless member that it carries. */
   carried: ReadonlyMap<number, number> = NO_CARRIERS;
 
   constructor(poolId: PoolId) {
@@ -59,8 +59,8 @@ export class Pool {
   }
 
   /**
-   * Returns a member slot for a known flow while no member takes new flows. Its host knows the flow's earlier owners.
-   * `NOT_FOUND`: no member can have the flow.
+   * Returns a member slot for a segment in mid-stream while no member gets new flows. That member's host finds the
+   * flow's owner by second chance. `NOT_FOUND`: no member can have the flow.
    */
   selectResting(hash: number): number {
     const count = this.resting.length;
@@ -68,7 +68,7 @@ export class Pool {
   }
 }
 
-/** In a pool with one active member, no other has flows. */
+/** True if the member may have open flows. In a pool with one active member, only that member can. */
 const mayHaveFlows = ({ active, resetOnProbeDown }: MuxPoolItem, member: MuxPoolMember): boolean =>
   active === undefined ||
   (memberIdOf(member) === active.dipId && !member.silent && !(member.state === MEMBER_DOWN && resetOnProbeDown));
@@ -87,7 +87,7 @@ export class PoolTable {
     return this.#pools.get(poolId)?.takesFlows(member) === true;
   }
 
-  /** True if a member that gets the pool's new flows is up. In a pool that fails open, none is. */
+  /** True if a member that gets the pool's new flows is up. False while the pool fails open. */
   isUp(poolId: number, members: MemberTable): boolean {
     return this.#pools.get(poolId)?.members.some((member) => members.state[member] === MEMBER_UP) === true;
   }

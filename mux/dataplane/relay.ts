@@ -1,6 +1,6 @@
 /**
- * Relays packets between the MUXes of a pool: fragments to the MUX that collects them, and packets without an owner to
- * a MUX that may have newer tables. A relayed packet is encapsulated like one to a host.
+ * Relays packets between the MUXes of a pool: fragments to the MUX that collects them, and packets that match no rule
+ * or SNAT range to a MUX that may have newer tables. A relayed packet is encapsulated like one to a host.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { FRAGMENT_HASH } from "../../lib/dataplane/flow-hash.js";
@@ -14,7 +14,7 @@ import { relayTarget } from "../peers/relay-target.js";
 import type { Encapsulator } from "./encapsulator.js";
 import type { MuxTables } from "./tables.js";
 
-/** Maximum number of packets without an owner that the process takes per second. More are likely a port scan. */
+/** Maximum number of packets to closed ports that are relayed or refused per second. More are likely a port scan. */
 const RELAYS_PER_SECOND = 1_000;
 
 // Indexes into `#numbers`.
@@ -63,8 +63,8 @@ export class Relay {
   }
 
   /**
-   * Returns the index of the peer that collects fragments between the packet's two addresses. -1: this MUX does. The
-   * next one does the work of a peer that has fallen silent: while the Managers are down, it stays in the pool.
+   * Returns the index of the peer that collects fragments between the packet's two addresses. -1: this MUX does. Silent
+   * peers are skipped, because they stay in the pool while the Managers are down.
    */
   fragmentCollector(header: PacketHeader): number {
     const { hasher, peers } = this.#tables;
@@ -89,19 +89,19 @@ export class Relay {
     return index < 0 ? DROP.no_rule : this.send(batch, header, index, hash, now, out);
   }
 
-  /** Returns the number of packets without an owner that the kernel may leave to the process, to relay or refuse. */
+  /** Returns the number of packets to closed ports that the kernel may pass to the process, to relay or refuse. */
   credit(now: number): number {
     const { peers, answers } = this.#tables;
     const hasPeers = peers.count > 1 && peers.findIpv4(this.#encapsulator.address) >= 0;
     return hasPeers || answers.size > 0 ? this.#limit.available(now) : 0;
   }
 
-  /** Counts such a packet. False: it is above the limit. */
+  /** Counts a packet to a closed port against the rate limit. False: the limit is exceeded. */
   takeCredit(now: number): boolean {
     return this.#limit.take(now);
   }
 
-  /** Sends the packet to the peer at `index`. Returns `NO_FAULT` or the number of a drop reason. */
+  /** Sends the packet to the peer with the index `position`. Returns `NO_FAULT` or the number of a drop reason. */
   send(
     batch: PacketBatch,
     header: PacketHeader,

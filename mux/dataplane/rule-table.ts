@@ -7,8 +7,8 @@ import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { Pool, PoolTable } from "./pool-table.js";
 
 /**
- * Time in ms after which MUXes know the connections that a rule's former pool has. Their hosts report them within some
- * ms of the change (`lib/dataplane/pinned-flows.ts`).
+ * Time in ms that hosts get to report the connections of a rule's former pool to the MUXes. They normally need only
+ * some ms (`lib/dataplane/pinned-flows.ts`).
  */
 const REPORTED_MS = 1_000;
 
@@ -21,14 +21,12 @@ export class RuleTable {
   readonly #distributions: Uint8Array;
   /** Class of each rule's idle time in the flow table. */
   readonly idleClasses: Uint8Array;
-  /**
-   * The *rule bit* of each rule for one TCP port, from 1: its bit among those for which a member is avoided. Else 0.
-   */
+  /** Number of each rule's bit in a member's `avoided` mask, 1 to `RULE_BITS`. 0: the rule never dispatches. */
   readonly ruleBits: Uint8Array;
   readonly #stays: Uint8Array;
   /**
-   * Rules that have just got another pool or distribution, with the end in ms of the time in which hosts report their
-   * connections. Null: it begins with the next tick.
+   * Rules that have just got another pool or distribution, with the time in ms until which hosts may report their
+   * connections. Null: the next tick sets that deadline.
    */
   readonly #moved = new Map<number, number | null>();
 
@@ -62,13 +60,13 @@ export class RuleTable {
     return this.ruleBits[rule] !== 0 && this.pool(rule).item?.dispatch !== undefined;
   }
 
-  /** True if they go to the member with the fewest. */
+  /** True if the rule's connections go to the member with the fewest (least connections). */
   counts(rule: number): boolean {
     if (this.pool(rule).item?.dispatch?.leastConnections !== true) return false;
     return this.ruleBits[rule] !== 0 && this.distribution(rule) === DISTRIBUTION_FIVE_TUPLE;
   }
 
-  /** True if its clients stay at their members when the pool changes. */
+  /** True if the rule's clients stay at their members when the pool changes (stick table). */
   sticks(rule: number): boolean {
     return this.pool(rule).item?.affinitySeconds !== undefined && this.distribution(rule) !== DISTRIBUTION_FIVE_TUPLE;
   }
@@ -78,7 +76,7 @@ export class RuleTable {
     return this.#stays[rule] === 1;
   }
 
-  /** True while hosts report connections that the rule does not lead to any more. */
+  /** True for `REPORTED_MS` after the rule got another pool or distribution, while hosts report its connections. */
   isMoved(rule: number): boolean {
     return this.#moved.size > 0 && this.#moved.has(rule);
   }

@@ -1,7 +1,7 @@
 /** The last resets that this MUX sent to clients, so that `ananta flow why` can say who ended a connection. */
 import type { PacketHeader } from "../../lib/packet/header.js";
 
-/** Resets are rate-limited, so this is the memory of some seconds in a flood, and of hours otherwise. */
+/** Size of the ring. Resets are rate-limited, so it covers some seconds in a flood, and hours otherwise. */
 const RESETS = 4_096;
 const WORDS = 12;
 const FIELDS = [
@@ -22,7 +22,7 @@ export class SentResets {
   readonly #words = new Int32Array(RESETS * WORDS);
   #written = 0;
 
-  /** Notes a reset that answers the packet in `header`. `nowMs`: time in ms modulo 2^32. */
+  /** Records a reset that answers the packet in `header`. `nowMs`: time in ms modulo 2^32. */
   track(header: PacketHeader, nowMs: number): void {
     const at = (this.#written++ % RESETS) * WORDS;
     for (let field = 0; field < FIELDS.length; field++) this.#words[at + field] = header[FIELDS[field]!];

@@ -29,9 +29,9 @@ const ENTRIES = BUCKETS * IN_BUCKET;
 export const STICKY_CLIENTS_MAX = 400_000;
 /** Time in ms in which all entries are examined once. */
 const SWEEP_MS = 2_000;
-/** Time in ms for which a client without room counts as recent. */
+/** Time in ms for which `isFull` stays true after a client was refused. */
 const FULL_MS = 120_000;
-/** Time in ms for which a MUX that has started waits for the hosts' clients. */
+/** Maximum time in ms for which a MUX that has joined waits for the hosts to report their sticky clients. */
 const FILL_MS = 3_000;
 
 interface StickyPool {
@@ -39,17 +39,17 @@ interface StickyPool {
   /** Slots of the members that take new flows. */
   readonly serving: Int32Array;
   readonly carried: Pool["carried"];
-  /** For each carrier that takes no flows, the serving ones of the same agentless member. */
+  /** For each carrier DIP that gets no new flows: the serving carrier DIPs of the same agentless member. */
   readonly heirs: ReadonlyMap<number, readonly number[]>;
 }
 
-/** `sticky_word` in `mux-sticky.h`: the member, and enough of its DIP's tag to notice that the slot has another DIP. */
+/** Packs the member with 9 bits of its DIP's tag, which reveal a reused slot. As `sticky_word` in `mux-sticky.h`. */
 const wordOf = (member: number, dipId: number): number => (1 << 31) | ((tagOf(dipId) & 0x1ff) << 22) | member;
 
 /** Returns the first entry of one of the hash's two buckets. */
 const bucketOf = (hash: number, choice: number): number => ((hash >>> (16 * choice)) & (BUCKETS - 1)) * IN_BUCKET;
 
-/** `carriers` are those of the pool, now or before its last change. */
+/** Maps each of `carriers` (the pool's, now or before a change) that does not serve to its member's serving ones. */
 function heirsAmong(carriers: Pool["carried"], { members, carried }: Pool): StickyPool["heirs"] {
   const serving = groupBy(carriers.size === 0 ? [] : [...members], (slot) => carried.get(slot));
   return new Map(
@@ -72,7 +72,7 @@ export class StickTable {
   #accounts = new Uint32Array(0);
   readonly #quotas = new ClientQuotas(STICKY_CLIENTS_MAX);
   readonly #pools = new Map<number, StickyPool>();
-  /** The members whose hosts have reported all their clients, and the end of the wait for them. Null: it is over. */
+  /** Members whose hosts have reported all their clients, and the deadline for the others. Null: the wait is over. */
   #filling: { readonly members: Set<number>; untilMs?: number } | null = { members: new Set() };
   #joinedIndex = 0;
   #sweep = { next: 0, atMs: 0 };
@@ -97,7 +97,7 @@ export class StickTable {
     return this.#refusedAt !== null;
   }
 
-  /** True once the hosts have reported their clients, or `FILL_MS` after the first call for this membership. */
+  /** True once all hosts have reported their clients, or `FILL_MS` after the first call with this `joinedIndex`. */
   isFilled(nowMs: number, joinedIndex = 0): boolean {
     if (joinedIndex !== this.#joinedIndex) this.#filling ??= { members: new Set() };
     this.#joinedIndex = joinedIndex;
@@ -108,7 +108,7 @@ export class StickTable {
     return this.#filling === null;
   }
 
-  /** The next sweep removes its clients. */
+  /** The pool's clients stay in the table until the next sweep. */
   removePool(poolId: number): void {
     this.#pools.delete(poolId);
   }
@@ -166,7 +166,7 @@ export class StickTable {
     return [...lists].map(([one, clients]) => ({ poolId: members.poolId(one), dipId: members.dipId(one), clients }));
   }
 
-  /** Removes the clients whose time is over. Call it with every tick. */
+  /** Removes expired clients. Call it with every tick. */
   tick(now: number): void {
     const { next, atMs } = this.#sweep;
     const count = this.size === 0 ? 0 : Math.ceil(ENTRIES * Math.min(1, ((now - atMs) >>> 0) / SWEEP_MS));
@@ -182,7 +182,7 @@ export class StickTable {
     if (this.#refusedAt !== null && (now - this.#refusedAt) >>> 0 >= FULL_MS) this.#refusedAt = null;
   }
 
-  /** A client of an agentless member stays there when its carrier goes. */
+  /** Moves the clients of a carrier that no longer serves to other carriers of the same agentless member. */
   #passOn(poolId: number, heirs: StickyPool["heirs"]): void {
     for (let entry = 0; heirs.size > 0 && entry < this.#accounts.length; entry++) {
       const word = this.#words[2 * entry + 1]!;
@@ -191,7 +191,7 @@ export class StickTable {
     }
   }
 
-  /** Gives an entry one of some members. All MUXes choose the same. */
+  /** Assigns the entry to one of `among` by the client's hash, so that all MUXes choose the same member. */
   #assign(entry: number, among: readonly number[]): void {
     const member = among[(this.#words[2 * entry]! >>> 0) % among.length]!; // there is at least one
     this.#words[2 * entry + 1] = wordOf(member, this.#members.dipId(member));
@@ -206,7 +206,7 @@ export class StickTable {
     return NOT_FOUND;
   }
 
-  /** Returns the member of an entry in use; `NOT_FOUND`: its slot is another member's by now. */
+  /** Returns the member of an entry in use. `NOT_FOUND`: the member's slot has been reused for another one. */
   #memberAt(entry: number): number {
     const word = this.#words[2 * entry + 1]!;
     const member = word & MEMBER_BITS;
@@ -214,7 +214,7 @@ export class StickTable {
     return isOfPool && word === wordOf(member, this.#members.dipId(member)) ? member : NOT_FOUND;
   }
 
-  /** Takes an entry of the emptier bucket. It counts for the kernel once it has its member. */
+  /** Allocates an entry in the emptier bucket. The eBPF program ignores the entry until `#assign` sets its member. */
   #add(hash: number, account: number, now: number): number {
     const [first, second] = [this.#freeIn(bucketOf(hash, 0)), this.#freeIn(bucketOf(hash, 1))];
     const [entry] = second.length > first.length ? second : first;

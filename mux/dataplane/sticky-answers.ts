@@ -1,4 +1,4 @@
-/** Gives hosts that have started their sticky clients back (`lib/dataplane/sticky-clients.ts`). */
+/** Answers a restarted host's request for the sticky clients of its members (`lib/dataplane/sticky-clients.ts`). */
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { STICKY_PORT, writeClientLists } from "../../lib/dataplane/sticky-clients.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -11,7 +11,7 @@ const MESSAGES_PER_TICK = 64;
 export class StickyAnswers {
   readonly #tables: MuxTables;
   readonly #sender: Pick<Fastpath, "sendToHost">;
-  /** Members whose hosts have asked. One pass over the table serves all. */
+  /** Members whose hosts have requested their sticky clients. One scan of the stick table serves all requests. */
   readonly #asked = new Set<number>();
   #unsent: { readonly dipId: number; readonly content: DataView }[] = [];
 

@@ -24,12 +24,12 @@ export interface TableSizes {
   readonly pendingBuckets: number;
 }
 
-/** Also the arrays that the pipeline uses alike at any size. Only some pools need them. */
+/** Adds the arrays that only some pools need, and that the pipeline indexes the same way at any size. */
 export interface ArraySizes extends TableSizes {
   readonly loads: number;
-  /** One record while no pool counts connections, and else all. */
+  /** 1 while no pool uses least connections, else the full size. */
   readonly synCache: number;
-  /** Likewise, for pools with sticky clients. */
+  /** 1 while no pool has sticky clients, else the full size. */
   readonly stickyBuckets: number;
 }
 
@@ -37,13 +37,13 @@ type Table = keyof ArraySizes;
 
 const { maps, lengths } = MUX_BPF;
 
-/** `QUEUE_BLOCK` in `mux.h`. */
+/** Number of slots whose counters of one queue are adjacent. Must equal `QUEUE_BLOCK` in `mux.h`. */
 export const QUEUE_BLOCK = 64;
-/** Number of routes. */
+/** Maximum number of routes in the hop table. */
 export const ROUTES = 16_384;
 /** Mean number of records in a bucket of ports at which their table is full. A bucket has room for seven. */
 export const PORTS_PER_BUCKET = 4;
-/** Number of places in `vipAddresses` that count as used for each VIP. Searches then stay short. */
+/** Number of records of `vipAddresses` that count as used for each VIP. The low load factor keeps searches short. */
 export const ENTRIES_PER_VIP = 2;
 
 export const ENTRIES_IN_GROUP = lengths.flow_group.entries;
@@ -68,7 +68,7 @@ const SMALLEST: ArraySizes = {
   stickyBuckets: 1,
 };
 const TABLES = Object.keys(SMALLEST) as readonly Table[];
-/** New flows to pools beyond these slots are left to the pipeline. */
+/** Maximum number of slots of all Maglev tables in the kernel. The pipeline begins the flows of further pools. */
 const MAGLEV_SLOTS = 4_194_304;
 
 const powerOfTwo = (least: number): number => 2 ** Math.max(0, Math.ceil(Math.log2(least)));
@@ -147,7 +147,7 @@ export function flowsMax(sizes: ArraySizes, { largest, queueCount, bytesMax }: S
   return flows;
 }
 
-/** Returns the sizes for this use. The flow table does not give up room that is in use. */
+/** Returns the table sizes that fit `used`. The memory limit stops the flow table's growth, but never shrinks it. */
 export function fittingSizes(sizes: ArraySizes, used: ArraySizes, limits: SizeLimits): ArraySizes {
   const smallest = smallestSizes(limits.largest);
   const fitting = each((table) => {

@@ -57,7 +57,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   readonly sticky: StickTable;
   readonly floods: Floods;
   readonly peers = new PeerTable();
-  /** By VIP id. */
+  /** Settings for the MUX's own answers (`own-answers.ts`), by id of an announced VIP. */
   readonly answers = new Map<number, VipAnswers>();
   /** Null until the site's hash key is known. No packet is processed before. */
   hasher: FlowHasher | null = null;
@@ -107,7 +107,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.floods = new Floods(this.vips, kernel);
   }
 
-  /** Returns the hash that selects a flow's slot in the Maglev table of its rule. `hash`: that of its five-tuple. */
+  /** Returns the hash that selects a flow's slot in the Maglev table of its rule. `hash`: the five-tuple hash. */
   slotHash(header: PacketHeader, rule: number, ports: number, hash: number): number {
     const mode = this.rules.distribution(rule);
     if (mode === DISTRIBUTION_FIVE_TUPLE) return hash;
@@ -119,7 +119,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     );
   }
 
-  /** Returns the member at which the client of a rule stays, or `NOT_FOUND`. */
+  /** Returns the client's member from the stick table. `NOT_FOUND`: it has none, or the rule is not sticky. */
   stickyMember(rule: number, slotHash: number): number {
     return this.rules.sticks(rule) ? this.sticky.memberOf(this.rules.pool(rule).poolId, slotHash) : NOT_FOUND;
   }
@@ -144,7 +144,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       return "unsupported";
     if (!this.#fits(steps)) return "full";
     this.beforeChange();
-    // Ranges do not depend on each other, and change so often that the kernel must not wait for them.
+    // SNAT ranges are independent of each other, and change too often to suspend the kernel's drops each time.
     const kernel = steps.every(({ before, after }) => (before ?? after)?.kind === "snat") ? null : this.#kernel;
     kernel?.beginChange();
     // Removals come first, because a VIP's address may pass to another VIP within one delta.
@@ -160,7 +160,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     return "in-force";
   }
 
-  /** Sets what this MUX knows about hosts by itself. Returns the number of pools that change. */
+  /** Applies the host health that this MUX has collected itself. Returns the number of pools that change. */
   useHealth(health: HostHealth): number {
     this.#effective.health = health;
     const pools = this.#effective.outdated();
@@ -193,7 +193,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }
 
-  /** Moves flows of datagrams away from members of silent hosts that get no new flows. Their clients would stay. */
+  /** Moves UDP flows off members of silent hosts that get no new flows. A client that keeps sending would be stuck. */
   #releaseSilent(): void {
     const { silentHosts } = this.#effective.health;
     if (silentHosts.size === 0) return;
@@ -296,7 +296,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     }
   }
 
-  /** Openings from an earlier time in which the pool counted have missed the packets since. */
+  /** Clears the pool's SYN cache entries, which missed all packets while least connections was off. */
   #countAnew(poolId: number): void {
     this.synCache.forget((member) => this.members.poolId(member) === poolId);
   }
@@ -335,7 +335,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
       case "dip":
         if (before?.kind === "dip" && (before.locator !== item.locator || before.hostId !== item.hostId))
           this.#ended(item.dipId);
-        // as above
+        // supported items have valid locators
         const slot = this.dips.put(item.dipId, addressWords(item.locator)!, item.hostId, item.tenantTag);
         this.members.dipPut(item.dipId, slot);
         this.balancer?.putDip(item.dipId, slot);

@@ -13,7 +13,7 @@ export class VipTable {
   readonly announced: Uint8Array;
   /** Weight of the VIP's tenant, at least 1. */
   readonly weights: Uint32Array;
-  /** Number for the VIP's tenant; 0: unknown. */
+  /** Tag that identifies the VIP's tenant; 0: unknown. */
   readonly tenantTags: Uint32Array;
   /**
    * Packets and bytes that the pipeline received. `packetsOf` and `bytesOf` add those that the kernel handled by
@@ -47,7 +47,7 @@ export class VipTable {
     return this.#slots.size;
   }
 
-  /** Slots from this one on have never been used. */
+  /** One more than the highest slot that has ever been used. */
   get end(): number {
     return this.#slots.end;
   }

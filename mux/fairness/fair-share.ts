@@ -11,10 +11,7 @@ export interface Demand {
   readonly weight: number;
 }
 
-/**
- * Returns the share of each demand. The sum is at most `capacity`, and equal to it if the demands are larger. O(n log
- * n).
- */
+/** Returns the share of each demand, in O(n log n). The sum is `capacity`, or the total demand if that is less. */
 export function fairShares(demands: readonly Demand[], capacity: number): number[] {
   const shares = new Array<number>(demands.length).fill(0);
   // Ordered by demand per unit of weight: the smallest demands are served in full first.

@@ -38,7 +38,7 @@ export interface Load {
   readonly topTalkers: readonly TopTalker[];
 }
 
-/** Packets of a VIP in one interval: those that the capacity limits, and the others. */
+/** Packets of a VIP in one interval. `unlimited`: those forwarded by the kernel, if no limit is configured. */
 interface Count {
   readonly slot: number;
   readonly limited: number;

@@ -73,7 +73,7 @@ export class HeavyHitters {
     this.#errors[entry] = error;
   }
 
-  /** Largest first. */
+  /** Returns up to `limit` pairs of VIP and client, largest count first. */
   top(limit: number): readonly HeavyHitter[] {
     const keys = this.#keys;
     return Array.from({ length: this.#used }, (_, entry): HeavyHitter => {

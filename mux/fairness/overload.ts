@@ -4,7 +4,7 @@
  * good ones. A short peak therefore does not count, and an attack with pauses does not make the state flap.
  *
  * A capacity that was measured may be too low: a process that stalls for a second loses packets at any load. After half
- * a minute without losses the MUX therefore forwards all packets again. If that is too much, two intervals show it.
+ * a minute without losses the MUX therefore stops dropping. If it is still overloaded, two intervals detect that.
  */
 
 export interface OverloadInput {
@@ -22,7 +22,7 @@ export interface OverloadOptions {
 
 const INTERVALS_IN = 2;
 const INTERVALS_OUT = 10;
-/** Number of intervals without losses after which a measured capacity is no longer believed: 30 s. */
+/** Number of intervals without losses after which a measured capacity expires: 30 s. */
 const INTERVALS_WITHOUT_LOSS = 60;
 /** An interval is good if its load is below this share of the capacity. */
 const GOOD_SHARE = 0.8;

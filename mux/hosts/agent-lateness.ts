@@ -1,8 +1,8 @@
 /**
- * [pure] State of a host's agent, from the answers that its kernel gives for it (`agent/kernel/bpf/host-probes.h`).
+ * [pure] State of a host's agent, from the probe answers that its kernel sends (`agent/kernel/bpf/host-probes.h`).
  *
- * Agents often stall or die together. Each is "late" before any of them is absent, and stays so until all have returned,
- * so that no traffic moves to the one that happens to be last or first.
+ * Agents often stall or die together. Each is "late" for a while before it counts as absent and after it returns, so
+ * that traffic does not move to the agent that happens to fail last or return first.
  */
 import type { AgentState } from "../../lib/dataplane/host-probe.js";
 
@@ -14,9 +14,9 @@ const MISSING_MS = 400;
 const RETURN_MS = 700;
 
 export class AgentLateness {
-  /** As in the last answer; 0 if that was the agent's own. */
+  /** Lateness in ms in the last answer; 0: the agent itself answered; Infinity: it has no process. */
   #lateMs = 0;
-  /** Times in ms of the first answer for a missing agent, and of the first own answer of one that was late. */
+  /** Times in ms at which the agent was first reported missing, and at which it stopped being late. */
   #missingSinceMs = 0;
   #returnedAtMs = -Infinity;
 

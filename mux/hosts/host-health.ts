@@ -2,15 +2,14 @@
  * [pure] Collects what this MUX knows about hosts by itself: which of them answer its probes, and their reports on
  * their members. `dataplane/effective-pools.ts` uses it. Normally the Managers know the same first.
  *
- * (N1) While this MUX has Managers, a report that its host does not repeat expires. Without them it stays, because it
- * is
- *      newer than theirs.
- * (N2) A silent host may have booted. Its members wait for its next report.
- * (N3) Without Managers a silent host counts again with its first answer. After that, and after news of a later active
- *      member, this MUX may be the one that was cut off. The other silent hosts then get time to answer, before it
- *      replaces an active member of theirs.
- * (N4) Two MUXes that reach different hosts would take the active member from each other without end. That time
- *      therefore grows with each later active member, for as long as the same hosts are silent.
+ * (N1) While this MUX has Managers, a report that its host does not repeat expires. Without Managers it stays, because
+ *      it is newer than their last view.
+ * (N2) A silent host may have rebooted. Its members are pending until its next report.
+ * (N3) Without Managers, a silent host is used again from its first answer. After that, and after a report of a later
+ *      term, this MUX may be the one that was cut off. The other silent hosts then get time to answer, before this MUX
+ *      replaces an active member on one of them.
+ * (N4) Two MUXes that reach different hosts would replace each other's active member for ever. The wait of N3 therefore
+ *      grows with each later term, for as long as the same hosts are silent.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { hex } from "../../lib/core/hex.js";
@@ -28,22 +27,22 @@ import type { ProbedHost } from "./probed-host.js";
 
 /** Time in ms from the first lost probe until a host is avoided. The Managers need about 1 s. */
 export const AVOID_MS = 1_200;
-/** The same in a built-in network, whose agents share the cores of one machine. The Managers wait 2 to 3 s there. */
+/** `AVOID_MS` for the built-in network, whose agents share one machine's cores. The Managers wait 2 to 3 s there. */
 export const SHARED_MACHINE_AVOID_MS = 4_000;
 /** Time in ms after which a report expires (N1). Hosts repeat theirs every 1 to 2 s. */
 const REPORT_MS = 3_500;
-/** Time in ms for which an answer counts, and for which other hosts may follow one that has returned (N3). */
+/** Times in ms for which one answer marks a silent host as reachable, and for which the others may follow (N3). */
 const ANSWER_MS = 400;
 const HEALING_MS = 600;
-/** Factor by which the latter grows, and its maximum in ms (N4). */
+/** Factor by which `HEALING_MS` grows with each later term, and the maximum result in ms (N4). */
 const BACKOFF = 4;
 const BACKOFF_MAX_MS = 30_000;
-/** Maximum number of reports of one host, so that none can fill the memory. The Managers take as many in a report. */
+/** Maximum number of member reports kept per host, to bound memory. The Managers accept as many in one report. */
 const REPORTS_MAX = 16_384;
 
 export interface HostHealthOptions {
   readonly silentAfterMs: number;
-  /** Gets the news when they change. */
+  /** Called with the host health whenever it changes. */
   readonly use: (health: HostHealth) => void;
   /** See `EffectivePools.termOf`. */
   readonly termOf: (poolId: number) => ActiveMember | null;
@@ -51,7 +50,7 @@ export interface HostHealthOptions {
 
 interface Report extends MemberReport {
   readonly atMs: number;
-  /** Process of the agent, and the version of its knowledge. Null: an agent that names only members that are down. */
+  /** Mark of the agent's process, and version of its report. Null: an older agent, which reports only failures. */
   readonly source: { readonly mark: string; readonly version: number } | null;
 }
 
@@ -63,7 +62,7 @@ export class HostHealthCollector {
   #hasHeardLaterTerm = false;
   /** Time in ms since which the network counts as healing (N3). */
   #healingSinceMs = -Infinity;
-  /** Number of later active members that this MUX has heard of since the silent hosts changed (N4). */
+  /** Number of later terms that hosts have reported since the set of silent hosts changed (N4). */
   #laterTerms = 0;
 
   constructor(options: HostHealthOptions) {
@@ -79,7 +78,7 @@ export class HostHealthCollector {
     this.#put(hostId, { ...member, verdict: "failing", term: null, atMs: nowMs, source: null });
   }
 
-  /** Members of the host, each with the term of its pool, where the host knows an earlier one. */
+  /** Returns the host's members for which it has reported an outdated term, each with its pool's current term. */
   termsFor(hostId: number): readonly MemberReport[] {
     if (this.#health.silentHosts.has(hostId)) return [];
     return [...(this.#reports.get(hostId)?.values() ?? [])].flatMap(({ poolId, dipId, term: known }) => {
@@ -113,10 +112,10 @@ export class HostHealthCollector {
     if (this.#hasHeardLaterTerm || [...before.silentHosts].some((hostId) => answeringHosts.has(hostId))) {
       this.#hasHeardLaterTerm = false;
       this.#healingSinceMs = nowMs; // (N3)
-      for (const hostId of silentHosts) hosts.get(hostId)!.nextAtMs = nowMs; // it is one of `hosts`
+      for (const hostId of silentHosts) hosts.get(hostId)!.nextAtMs = nowMs; // `silentHosts` is a subset of `hosts`
     }
     for (const [hostId, reports] of this.#reports) {
-      // If the host takes the Managers with it, it falls silent first: the lease of this MUX lasts longer.
+      // A host that fails together with the Managers is silent before this MUX's lease ends, so count it again then.
       const wasSilent = !before.hasManagers && before.silentHosts.has(hostId);
       const fellSilent = !hasManagers && silentHosts.has(hostId) && !wasSilent;
       for (const [key, report] of reports) {
@@ -140,7 +139,7 @@ export class HostHealthCollector {
     this.#options.use(this.#health);
   }
 
-  /** A restarted agent has no verdict before its first probe. The last one holds until then. */
+  /** Stores a report. Without Managers, the last verdict holds until a restarted agent's first health check. */
   #put(hostId: number, heard: Report): void {
     const reports = this.#reports.get(hostId) ?? new Map<string, Report>();
     this.#reports.set(hostId, reports);

@@ -6,12 +6,13 @@
  *     answers and farewells <-- in
  *     report() --> Managers: who answers this MUX, who does not
  *
- * Two MUXes judge each host for the Managers. The others probe it less often, to avoid it by themselves if it dies
+ * Two MUXes report on each host to the Managers. The others probe it less often, to avoid it themselves if it dies
  * (`host-health.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
- * second (1.5 Mbit/s) and receives as many answers. A host answers 16 probes per second. Twins add a fifth.
+ * second (1.5 Mbit/s) and receives as many answers. A host answers 16 probes per second. Copies in the other tunnel
+ * format (`host-tunnel.ts`) add a fifth.
  *
- * A host that is silent here may be reachable from elsewhere. The report therefore says whether this MUX hears any host
- * at all (`hearsOthers`). While hosts are silent and none has answered lately, the MUX probes more of the others.
+ * A host that is silent here may be reachable from elsewhere. The report therefore says whether any host answers this
+ * MUX (`hearsOthers`). While hosts are silent and none has answered lately, the MUX probes more of the others.
  */
 import { hex } from "../../lib/core/hex.js";
 import {
@@ -48,10 +49,10 @@ import { planTunnels, type TunnelPlan, type TunnelSetting } from "./tunnel-plan.
  * silent.
  */
 const LOCATORS_MAX = 4;
-/** This MUX reaches hosts if one has answered within this time in ms. */
+/** `hearsOthers` is true if a good host has answered within this time in ms. */
 const REACH_MS = 500;
 const REFERENCES_PER_TICK = 2;
-/** Maximum number of probes that a host gets in one round, with their twins. */
+/** Maximum number of packets to one host in a round: two probes, each in both tunnel formats. */
 const ROUND_MAX = 4;
 /**
  * Probes that are due within this time in ms are sent with the current tick, since ticks come every 100 ms or somewhat
@@ -76,15 +77,15 @@ export interface HostsInTables {
 
 export interface HostProbesOptions {
   readonly tables: HostsInTables;
-  /** Boot id of this process. The MUX's place in the pool counts only if it belongs to the same process start. */
+  /** Boot id of this process. The MUX counts as a member of the pool only if its item there has this boot id. */
   readonly bootId: string;
   /** Outer source addresses, four words each. `ipv6` null: hosts with IPv6 locators are not probed. */
   readonly from: { readonly ipv4: Int32Array; readonly ipv6: Int32Array | null };
   /** Random number of `PROCESS_MARK_BYTES`. */
   readonly mark: Uint8Array;
-  /** `use` gets the formats of the tunnel at the start, and when they change. Default: IP-in-IP. */
+  /** `use` is called with the tunnel formats at the start, and when they change. Default: IP-in-IP. */
   readonly tunnel?: { readonly setting: TunnelSetting; use(plan: TunnelPlan): void };
-  /** Default: this MUX follows the Managers alone. */
+  /** Default: this MUX collects no host health, and relies on the Managers alone. */
   readonly health?: HostHealthOptions;
 }
 
@@ -93,9 +94,9 @@ export interface HostReport {
   readonly verdict: HostVerdict;
   /** Marks of the host's agent processes that have answered, as hex digits; newest first. Empty: none ever has. */
   readonly marks: readonly string[];
-  /** Formats in which it is probed; absent while it is good. */
+  /** Tunnel formats in which the host is probed; absent while the host is good. */
   readonly formats?: TunnelFormats;
-  /** State of the agent of a good host; absent while that works. */
+  /** State of the agent of a good host; absent while the agent works. */
   readonly agent?: AgentState;
 }
 
@@ -105,8 +106,8 @@ export interface HostsReport {
   /** True if a good host has answered within the last 500 ms. If not, the fault may be this MUX's or the network's. */
   readonly hearsOthers: boolean;
   /**
-   * Hosts that this MUX judges, except those whose first probes are on their way, or whose agent restarts. Also those
-   * that have never answered it.
+   * Hosts that this MUX reports on, except those whose first probes are in flight, or whose agent is restarting. Also
+   * other hosts that have never answered this MUX.
    */
   readonly hosts: readonly HostReport[];
 }
@@ -123,14 +124,14 @@ export class HostProbes {
   #peersGeneration = -1;
   #isMember = false;
   #heardAtMs = -Infinity;
-  /** Hosts that are probed in addition to those that are due. */
+  /** Responsive hosts that get extra probes in turn, to test this MUX's own connectivity while others are silent. */
   #references: Iterator<ProbedHost> = [].values();
   #sent = 0;
   #answers = 0;
   readonly #setting: TunnelSetting;
   #plan: TunnelPlan;
   #isPlanStale = false;
-  /** The process's mark, whose last byte changes each time that it joins the pool again. */
+  /** Random id of this process in its probes. The last byte is incremented each time the MUX rejoins the pool. */
   #mark: Uint8Array;
   #joinedIndex = 0;
 
@@ -143,7 +144,7 @@ export class HostProbes {
     options.tunnel?.use(this.#plan);
   }
 
-  /** Makes a MUX that was lost look new to the hosts, which then report the sticky clients that it has missed. */
+  /** Changes the mark when the MUX rejoins the pool, so that hosts treat it as new and resend their sticky clients. */
   joinedAt(index: number): void {
     if (this.#joinedIndex !== 0 && index !== this.#joinedIndex)
       this.#mark = this.#mark.map((byte, at) => byte + Number(at === LAST_OF_MARK));
@@ -161,7 +162,7 @@ export class HostProbes {
     return { sent: this.#sent, answers: this.#answers, silent, hosts: this.#hosts.size };
   }
 
-  /** True while the agent of some host that may be alive does not work, or has not answered yet. */
+  /** True while a host that counts as good has never answered, or has an agent that is late or absent. */
   get hasLateAgents(): boolean {
     for (const { isKnown, verdict, agent } of this.#hosts.values())
       if (verdict === "good" && (!isKnown || agent !== "working")) return true;
@@ -201,12 +202,12 @@ export class HostProbes {
     return hasRoom;
   }
 
-  /** Hosts that know an earlier active member get the new one with each tick, until their word shows it. */
+  /** Updates the host health. Sends the current terms to hosts with outdated ones, until their reports confirm them. */
   #useHealth(health: HostHealthCollector, nowMs: number, out: PacketBatch): void {
     health.tick(this.#hosts, this.hasManagers, nowMs);
     for (const hostId of health.reporters) {
       const terms = health.termsFor(hostId);
-      const host = this.#hosts.get(hostId)!; // `tick` has forgotten the words of other hosts
+      const host = this.#hosts.get(hostId)!; // `health.tick` has deleted the reports of unknown hosts
       const next = terms.length === 0 ? null : this.#nextProbe(host);
       if (next === null) continue;
       for (const message of withMembers(next.probe, terms))
@@ -325,7 +326,7 @@ export class HostProbes {
     this.#heardAtMs = nowMs;
     this.#noteFormat(host, format, message.sequence);
     if (format !== this.#formatTo(host)) {
-      // Only the twin has been answered so far. It says nothing about the way that packets of clients take.
+      // This answer is to the probe's copy in the other tunnel format, which the packets of clients do not use.
       if (host.isSuspect) host.nextAtMs = Math.min(host.nextAtMs, nowMs + SUSPECT_ROUND_MS);
       return;
     }

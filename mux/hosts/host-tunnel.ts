@@ -1,13 +1,13 @@
 /**
- * [pure] The formats of the tunnel that reach one host, as a MUX knows them from its probes. Some probes have a twin in
- * the other format, and the host answers each in the format in which it came.
+ * [pure] Tracks which tunnel formats reach one host. Some probes have a *twin*, a copy in the other format, and the
+ * host answers each in the format in which it arrived.
  *
  * A format works from its first answer until `MISSED_MAX` of its probes in a row were lost while their twins were
  * answered. A host that answers nothing therefore keeps its formats.
  */
 import { GRE_IN_UDP, IP_IN_IP, type TunnelFormat, type TunnelFormats } from "../../lib/packet/tunnel.js";
 
-/** Fewer than the five lost probes that make a host silent, so that the format changes first. */
+/** Lost probes that disable a format. Fewer than the five that make a host silent, so the format changes first. */
 const MISSED_MAX = 3;
 /** While all is well, one probe in this many has a twin: one per second. */
 const TWIN_EVERY = 5;
@@ -17,9 +17,9 @@ const REMEMBERED = 32;
 export const otherFormat = (format: TunnelFormat): TunnelFormat => (format === IP_IN_IP ? GRE_IN_UDP : IP_IN_IP);
 
 export class HostTunnel {
-  /** Sum of the formats that work; 0: the host has never answered. */
+  /** Bit mask of the formats that work; 0: the host has never answered. */
   #working = 0;
-  /** By format: number of answers in the other format to twins, since the last answer in this one. */
+  /** Per format: number of consecutive probes with a twin that were answered only in the other format. */
   readonly #missed = { [IP_IN_IP]: 0, [GRE_IN_UDP]: 0 };
   /** One bit for each of the newest probes, bit 0 for the last one; 1: it had a twin, and neither has been answered. */
   #openTwins = 0;
@@ -53,7 +53,7 @@ export class HostTunnel {
     this.#working |= format;
     this.#missed[format] = 0;
     const bit = age < REMEMBERED ? 1 << age : 0;
-    if ((this.#openTwins & bit) !== 0 && !this.lacks(other)) this.#missed[other]++; // until its own answer comes
+    if ((this.#openTwins & bit) !== 0 && !this.lacks(other)) this.#missed[other]++; // reset if the twin is answered too
     this.#openTwins &= ~bit;
     if (this.lacks(other)) this.#working = format;
   }

@@ -5,7 +5,7 @@
  *     good --no answer to 5 probes for 500 ms, or 14 of 32 lost--> bad
  *     bad --4 answers, and none lost since the first of them--> good
  *
- * (H1) A probe counts as lost if a later one was answered. The newest probes may still be on their way: a busy host
+ * (H1) A probe counts as lost if a later one was answered. The newest probes may still be in flight: a busy host
  *      answers late, and is good. A late answer still counts for its probe.
  * (H2) A host that has never answered is silent after 10 probes. The Managers decide whether this counts, because its
  *      agent may be of a build without probes.
@@ -17,23 +17,21 @@ import { AgentLateness } from "./agent-lateness.js";
 import { HostTunnel } from "./host-tunnel.js";
 
 /**
- * Interval of rounds in ms while all probes are answered, and while some are lost. The second is also the shortest time
- * that a host has to answer.
+ * Interval of rounds in ms while all probes are answered, and while some are lost. `SUSPECT_ROUND_MS` is also the
+ * shortest time that a host has to answer.
  */
 export const ROUND_MS = 200;
 export const SUSPECT_ROUND_MS = 100;
 /** Interval of probes in ms to a host that has never answered, after the first 10 of them. */
 const UNKNOWN_ROUND_MS = 1_000;
-/** The first 10 probes (H2). In their 2 s a host learns the address of a new MUX. */
+/** Mask of the first 10 probes (H2). Their 2 s give a host time to learn the address of a new MUX. */
 const FIRST_BITS = 0b11_1111_1111;
-/**
- * Interval of probes in ms from a MUX that does not judge the host for the Managers, while all or none are answered.
- */
+/** Interval of probes in ms to a host that other MUXes report on, while all or none of them are answered. */
 const SPARE_ROUND_MS = 1_000;
-/** Time in ms in which the successor of an agent that ended in order must answer. */
+/** Time in ms within which a new agent must answer after its predecessor has shut down cleanly. */
 export const FAREWELL_MS = 10_000;
 
-/** All of 32 probes, one bit each. */
+/** Bit mask of the last 32 probes, all answered. */
 const ALL = 0xffff_ffff;
 const SILENT_BITS = 0b1_1111;
 /** Minimum time in ms without an answer after which a host is silent. Its answers may take longer than five probes. */
@@ -55,19 +53,19 @@ export class ProbedHost {
   /** Addresses that lead to the host, four words each. */
   locators: readonly Int32Array[] = [];
   readonly tunnel = new HostTunnel();
-  /** True if this MUX judges the host. */
+  /** True if this MUX is one of the two that report on the host to the Managers. */
   isOurs = false;
   /** Time of the next round in ms. */
   nextAtMs = 0;
   /** Time of the last answer in ms; -Infinity: none. */
   heardAtMs = -Infinity;
-  /** Time in ms of the first round since that answer; Infinity: there was none. */
+  /** Time in ms of the first round after the last answer; Infinity: there was none. */
   unansweredSinceMs = Infinity;
   /** Marks of the agent processes that have answered, as hex digits; newest first. */
   marks: readonly string[] = [];
   /** Sequence number of the newest probe. */
   sequence = 0;
-  /** State of its agent at the last round. It says nothing unless the host is good. */
+  /** State of the host's agent at the last round. Meaningful only while the verdict is "good". */
   agent: AgentState = "working";
   readonly #lateness = new AgentLateness();
   #verdict: HostVerdict = "good";
@@ -99,7 +97,7 @@ export class ProbedHost {
     return this.#answers === ALL && this.#verdict === "good" && this.agent !== "late";
   }
 
-  /** Judges the probes before this round. Returns the number of probes in the round. */
+  /** Updates the verdict from the earlier probes, and schedules the next round. Returns how many probes to send now. */
   startRound(nowMs: number): number {
     if (nowMs >= this.#farewellUntilMs) this.#judge(nowMs); // (H3)
     const agent = this.#lateness.state(nowMs);
@@ -114,7 +112,7 @@ export class ProbedHost {
 
   get #roundMs(): number {
     if (this.isKnown) return this.isOurs || this.agent === "late" ? ROUND_MS : SPARE_ROUND_MS;
-    return this.#verdict === "good" ? ROUND_MS : UNKNOWN_ROUND_MS; // the first answer tells the format of the tunnel
+    return this.#verdict === "good" ? ROUND_MS : UNKNOWN_ROUND_MS; // the first answer decides the tunnel format
   }
 
   /** Sequence number of the next probe. */
@@ -127,7 +125,7 @@ export class ProbedHost {
     return this.locators[this.nextSequence % this.locators.length] ?? null;
   }
 
-  /** Expects an answer to the next probe, which has been sent. */
+  /** Records that the next probe has been sent, and is not answered yet. */
   probed(): void {
     this.sequence = this.nextSequence;
     this.#older = ((this.#older << 1) | (this.#answers >>> 31)) >>> 0;
@@ -151,7 +149,7 @@ export class ProbedHost {
     else if (age < 64) this.#older = (this.#older | (1 << (age - 32))) >>> 0;
   }
 
-  /** True while the successor of an agent that has ended in order may still come. */
+  /** True for `FAREWELL_MS` after an agent's clean shutdown, or until a new agent answers. */
   awaitsSuccessor(nowMs: number): boolean {
     return nowMs < this.#farewellUntilMs;
   }
@@ -183,7 +181,7 @@ export class ProbedHost {
     }
   }
 
-  /** Results of 32 probes, the newest of which was answered (H1). */
+  /** Returns the results of the 32 probes that end with the newest answered one, skipping those in flight (H1). */
   #settled(): number {
     const underWay = zerosBelow(this.#answers);
     return underWay === 0 ? this.#answers : ((this.#answers >>> underWay) | (this.#older << (32 - underWay))) >>> 0;

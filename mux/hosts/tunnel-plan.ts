@@ -8,7 +8,7 @@ export type TunnelSetting = (typeof TUNNEL_SETTINGS)[number];
 export interface TunnelPlan {
   /** Formats that reach each host that has answered, by its id. */
   readonly ofHosts: ReadonlyMap<number, TunnelFormats>;
-  /** Format for other hosts and for MUXes: IP-in-IP, which every build takes, unless the network drops it. */
+  /** Format for other hosts and for MUXes: IP-in-IP, which every build accepts, unless the network drops it. */
   readonly ofOthers: TunnelFormat;
   /** Format in which hosts are to send to each other. Null: this MUX does not know yet. */
   readonly amongHosts: TunnelFormat | null;

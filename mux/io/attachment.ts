@@ -23,7 +23,7 @@ export class Attachment {
   /** Index of the interface. */
   readonly link: number;
   readonly plan: IoPlan;
-  /** Differs from that of the plan if the driver has refused native XDP. */
+  /** Differs from `plan.mode` if the driver has refused native XDP. */
   readonly mode: IoPlan["mode"];
   readonly #programs: Attached[] = [];
   #xdp: BpfLink | null = null;
@@ -48,7 +48,7 @@ export class Attachment {
     }
   }
 
-  /** Returns why the interface must be opened again; null: it need not. */
+  /** Returns the reason why the programs must be attached again, or null if the attachment is still valid. */
   outdated(link: Link, plan: IoPlan): string | null {
     if (link.index !== this.link) return "it has been made again";
     if (this.#failure !== null) return this.#failure;
@@ -61,7 +61,7 @@ export class Attachment {
     return [...(this.#xdp === null ? [] : ["take"]), "ananta_mux"];
   }
 
-  /** Replaces these by the programs of another object. If that fails, as when the interface is gone, it is outdated. */
+  /** Replaces the `balancers` by those of `object`. A failure, as when the interface is gone, shows in `outdated`. */
   use(object: BpfObject): void {
     try {
       this.#xdp?.replace(object.program("take"));

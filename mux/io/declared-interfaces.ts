@@ -8,7 +8,7 @@ import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { BgpRouterConfig } from "../config.js";
 
-/** Kinds that count only with a subnet. Without one they are cables of backends, which come and go by the hundred. */
+/** Link kinds that are listed only with a subnet. The others connect backends, and come and go by the hundred. */
 const VIRTUAL_KINDS: ReadonlySet<string> = new Set(["veth", "tun", "netkit"]);
 
 export interface DeclaredInterface {
@@ -17,7 +17,7 @@ export interface DeclaredInterface {
   readonly routers: IpAddress[];
 }
 
-/** `uplink` has the name of the settings. It comes first, then those with subnets. */
+/** Lists the uplink first, under its name in the settings, then the interfaces with subnets, then the rest. */
 export function declaredInterfaces(
   view: NetworkView,
   uplink: Pick<Link, "name" | "index">,
@@ -48,7 +48,7 @@ export function declaredInterfaces(
 const isEthernet = ({ name, mac, isWithoutArp }: Link): boolean =>
   mac.length === 17 && isWithoutArp !== true && !name.startsWith("ananta-") && INTERFACE_NAME.test(name);
 
-/** Returns one address for each subnet, a lasting one if there is any. */
+/** Returns one address for each subnet of the interface, if possible one that is not temporary or deprecated. */
 function subnetAddresses(view: NetworkView, index: number): string[] {
   const all = view
     .addressesAt(index)

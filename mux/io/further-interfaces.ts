@@ -16,7 +16,7 @@ const LINGER_MS = 10_000;
 
 export class FurtherInterfaces {
   wanted: readonly string[] = [];
-  /** Why some of the wanted ones cannot be used, by name. */
+  /** Reason why each interface in `wanted` cannot be used, by name. */
   problems: ReadonlyMap<string, string> = new Map();
   readonly #log: Log;
   readonly #parts: Pick<AttachmentOptions, "hooks" | "program">;
@@ -65,7 +65,7 @@ export class FurtherInterfaces {
     this.#open.clear();
   }
 
-  /** Returns the reason if the kernel refuses. */
+  /** Attaches the programs unless the interface has them. Returns null, or the reason why the kernel refuses. */
   #attach(link: Link, nowMs: number): string | null {
     if (this.#open.has(link.name)) return null;
     try {

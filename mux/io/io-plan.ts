@@ -3,7 +3,7 @@ import type { MuxHook } from "../kernel/mux-hook.js";
 import type { XdpFeatures } from "../../lib/linux/network/interface-driver.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 
-/** Largest MTU in bytes at which drivers with pages of 4 KiB take an XDP program that reads one buffer only. */
+/** Largest MTU in bytes at which drivers with 4 KiB pages accept an XDP program without multi-buffer support. */
 const NATIVE_MTU_MAX = 3_498;
 
 export interface IoPlan {
@@ -19,7 +19,7 @@ export interface IoPlan {
 /** Kinds of interfaces that lie on top of others. Native XDP would run below them, for other interfaces too. */
 const STACKED: ReadonlySet<string> = new Set(["vlan", "bond", "team", "macvlan", "ipvlan", "bridge"]);
 
-/** `xdp`: what the driver can do; null: the kernel does not say. */
+/** `xdp`: the XDP features of the driver; null: the kernel does not report them. */
 export function planIo(hook: MuxHook, link: Pick<Link, "kind" | "mtuBytes">, xdp: XdpFeatures | null): IoPlan {
   const tc = (reason: string): IoPlan => ({ mode: "tc", reason });
   if (hook === "tc") return tc("io.hook is tc");

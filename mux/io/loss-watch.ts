@@ -5,7 +5,7 @@
 import { driverStatistics } from "../kernel/interface-statistics.js";
 import type { Log, LogFields } from "../../lib/runtime/env.js";
 
-/** A problem is over after this time in ms without a new sign of it. */
+/** A problem counts as over after this time in ms without a further loss. */
 const OVER_MS = 60_000;
 
 export interface PortCounts {
@@ -22,7 +22,7 @@ export class LossWatch {
   /** Frames of XDP_TX that the driver could not send since the start, as far as it counts them. */
   transmitErrors = 0;
   readonly #log: Log;
-  /** Problems that have been logged and are not over, with the time in ms of their last sign. */
+  /** Problems that have been logged and are not over, with the time in ms of their last loss. */
   readonly #open = new Map<string, number>();
   readonly #before = new Map<string, number>();
 
@@ -41,7 +41,7 @@ export class LossWatch {
     });
   }
 
-  /** Returns by how much a counter has grown since the last look. A new interface begins again at 0. */
+  /** Returns the increase of a counter since the last call; 0 if it has restarted, as with a new interface. */
   #growth(what: string, count: number): number {
     const before = this.#before.get(what) ?? count;
     this.#before.set(what, count);

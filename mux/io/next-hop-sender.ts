@@ -18,7 +18,7 @@ import { NO_ROUTE } from "../dataplane/kernel-tables.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 import type { Routes } from "./routes.js";
 
-/** Third word of an IPv4 address among IPv6 addresses. */
+/** Third 32-bit word of an IPv4-mapped IPv6 address (::ffff:a.b.c.d). */
 const MAPPED = 0xffff;
 
 export interface PacketSenderOptions {
@@ -30,9 +30,9 @@ export interface PacketSenderOptions {
 }
 
 export class NextHopSender {
-  /** Packets that had no next hop, and packets that were due while the interface was gone. */
+  /** Number of packets dropped because they had no next hop, or because the interface was gone. */
   unrouted = 0;
-  /** VIPs of further interfaces. The kernel routes their answers: the uplink's routers may have no way. */
+  /** VIPs served at other interfaces. The kernel routes their answers: the uplink's routers may lack a route. */
   vipsElsewhere: ReadonlySet<IpAddress> = new Set();
   readonly #options: PacketSenderOptions;
   readonly #own: readonly Int32Array[];
@@ -72,7 +72,7 @@ export class NextHopSender {
     this.#exits.close();
   }
 
-  /** The hops of `NO_ROUTE` lead through the kernel's stack. */
+  /** Returns the packet's route in the hop table. `NO_ROUTE` sends it through the kernel's IP stack. */
   #routeOf(view: DataView, offset: number): number {
     const { routes, isVip } = this.#options;
     const isIpv6 = view.getUint8(offset) >>> 4 === 6;

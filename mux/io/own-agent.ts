@@ -1,9 +1,9 @@
 /**
  * The locators and the interface of the Host Agent on a MUX's own server. The MUX needs them to leave the agent's
  * tunnel packets alone, and to send its own ones to the agent. It must not wait for the agent's process, which may hang
- * or be gone while its kernel serves. Until the agent has told this process, the MUX therefore goes by:
+ * or be gone while its eBPF programs forward. Until the agent has sent its locators, the MUX therefore uses:
  *
- * - what the agent has told a former one since the server's boot, if the MUX has a data folder;
+ * - those that a former MUX process has received since the server's boot, if the MUX has a data folder;
  * - the MUX's own addresses, if backends have them as their locator, or while it knows no backend.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -25,7 +25,7 @@ export class OwnAgent {
     this.#kept = this.#file === null ? null : keptLocators(this.#file);
   }
 
-  /** Listens to the agent. Returns a function that ends that. */
+  /** Calls `changed` whenever the agent sends its locators. Returns a function that unsubscribes. */
   follow(changed: () => void): () => void {
     return followLocators((told) => {
       this.#told = told;
@@ -34,7 +34,7 @@ export class OwnAgent {
     });
   }
 
-  /** `own`: the MUX's addresses, at the interface `uplink`. */
+  /** Returns the agent's locators, or the fallback above. `own`: the MUX's addresses at the interface `uplink`. */
   locators(uplink: string, own: readonly IpAddress[], hosts: Hosts): LocalLocators {
     if (this.#told !== null) return this.#told;
     const candidates = own.map((address) => ({ address, words: addressWords(address)!, isUsed: false }));

@@ -5,11 +5,11 @@
  *     first packet to a host or peer -> its path is followed -> hop table <- programs and process, for each packet
  *                                                               '-> number of the route, into the records of its DIPs
  *
- * (R1) Only destinations of the MUX's own choice are followed. Answers to clients go to the interface's routers, and
- *      those to neighbours through the kernel.
+ * (R1) Only routes to destinations that the MUX chooses are tracked. Answers to clients go to the interface's routers,
+ *      and those to neighbours through the kernel.
  * (R2) A locator of the agent on this server is reached through that agent, unless the network leads back to it.
  * (R3) A default route of the MUX's interface beats a better one of another NIC, which usually is for management.
- * (R4) Locators are followed before their first packet, which a late process could not route.
+ * (R4) Routes to locators are resolved before their first packet, because the process may be stalled when it comes.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
@@ -32,17 +32,17 @@ const ROUTERS_IPV6 = 2;
 const TURN_AROUND = 3;
 const FIRST_DESTINATION = 4;
 
-/** Time in ms without a packet after which a destination is forgotten; at most twice as long. */
+/** Interval in ms of `sweep`. An unused destination is deleted after one to two intervals. */
 const IDLE_MS = 300_000;
-/** Maximum number of further hosts that are tried in one search for a host that can be reached. */
+/** Maximum number of new destinations that one call of `problem` or `followAhead` resolves. */
 const TRIES_PER_SEARCH = 64;
-/** Number of DIPs that (R4) holds for. Each may be a neighbour, and Linux has room for 1,024 of those by default. */
+/** Maximum number of DIPs resolved in advance (R4). Each may need one of Linux's default 1,024 neighbour entries. */
 const AHEAD_MAX = 512;
 
 interface Destination {
   readonly address: IpAddress;
   followed: FollowedPath;
-  /** Result of the rules above: the hops in use, and why there are none. */
+  /** The next hops in use after R2 and R3, and the reason if there are none. */
   hops: readonly NextHop[];
   problem: string | null;
 }
@@ -67,7 +67,7 @@ export class Routes implements KernelRoutes {
   readonly #isUsed = new Uint8Array(ROUTES);
   #sweptMs: number | null = null;
   #link: Link | null = null;
-  /** The interfaces that the table was last written for. */
+  /** Indexes and MAC addresses of the MUX's and the agent's interface when the hop table was last written. */
   #links = "";
   /** Present name of the interface. */
   #name: string;
@@ -126,7 +126,7 @@ export class Routes implements KernelRoutes {
     this.#isUsed[route] = 1;
   }
 
-  /** Begins to follow a destination that `find` does not know, and returns its route. Too many: that of the routers. */
+  /** Starts to track a new destination, and returns its route. If the table is full, returns the routers' route. */
   add(a: number, b: number, c: number, d: number, isIpv6: boolean): number {
     const record = this.#records.upsert(a, b, c, d);
     if (record === NOT_FOUND) return this.toClients(isIpv6);
@@ -154,7 +154,7 @@ export class Routes implements KernelRoutes {
     return this.#subnets.prefixes.some((prefix) => prefixContains(prefix, address));
   }
 
-  /** Returns the server's address in the subnet of a VIP. The VIP's answers are routed as that address's packets. */
+  /** Returns the server's address in the VIP's subnet. The kernel routes the VIP's answers as if from that address. */
   sourceFor(vip: IpAddress): IpAddress | null {
     return this.#options.network.view.addressNear(vip)?.address ?? null;
   }
@@ -164,7 +164,7 @@ export class Routes implements KernelRoutes {
     return this.#routersOf(isIpv6).kind === "none" ? TURN_AROUND : this.toClients(isIpv6);
   }
 
-  /** Returns null if there is a way to at least one host, or no host. Else the reason, for one of them. */
+  /** Returns null if some host has a route, or there are no hosts. Otherwise returns why one of them has none. */
   problem(hosts: Hosts): string | null {
     let problem: string | null = null;
     let hasRoute = false;
@@ -183,7 +183,7 @@ export class Routes implements KernelRoutes {
     return hasRoute ? null : problem;
   }
 
-  /** (R4) Call it every second. */
+  /** Resolves the routes to locators before their first packet (R4). Call it every second. */
   followAhead(hosts: Hosts): void {
     let left = AHEAD_MAX;
     let tries = TRIES_PER_SEARCH;
@@ -231,8 +231,8 @@ export class Routes implements KernelRoutes {
   }
 
   /**
-   * Returns the addresses of the MUX that the server still has. The kernel finds no route from any other, and packets
-   * must go on until a successor with the new address is ready.
+   * Returns the addresses of the MUX that the server still has. The kernel refuses a route look-up from any other
+   * source, and forwarding must continue until a new process with the new address is ready.
    */
   #presentSources(): readonly IpAddress[] {
     const { config, network } = this.#options;
@@ -270,11 +270,11 @@ export class Routes implements KernelRoutes {
 
   #write(record: number): void {
     const { table, network, changed } = this.#options;
-    const destination = this.#destinations.get(record)!; // it is followed only while it exists
+    const destination = this.#destinations.get(record)!; // only existing destinations are followed
     const route = record + FIRST_DESTINATION;
     const { address, followed } = destination;
     const leavesHere = followed.current.hops.some(({ link }) => link.index === this.#link?.index);
-    // A machine on the interface's own link, such as a bridge, would get the packet past the agent.
+    // A packet sent directly to a backend on the interface's own link, such as a bridge, would bypass the agent.
     const comesBack = leavesHere && followed.current.kind === "routed";
     if (this.#agent?.locators.has(address) === true && !comesBack) {
       table.set(route, [hopToItself(network.view.linkNamed(this.#agent.interface), HOP_KIND.agent)]); // (R2)
@@ -298,7 +298,7 @@ export class Routes implements KernelRoutes {
     return routers.hops.length > 0 && (path.isDefault === true || lacksIpv6) ? routers : path;
   }
 
-  /** True if the interface of a host on the link works. The host's silence is then no problem of this MUX. */
+  /** True if the interface to this on-link host has a carrier. A silent host is then no fault of this MUX. */
   #isLinkUp(destination: IpAddress): boolean {
     const { view } = this.#options.network;
     return view.route({ destination })?.hops.some(({ link }) => view.linkAt(link)?.hasCarrier === true) === true;

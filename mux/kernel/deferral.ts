@@ -1,8 +1,8 @@
 /**
- * Which packets a new process leaves to the lasting filters of its predecessor. These know the connections from before
- * its start, but their tables are frozen.
+ * Decides which packets a new process leaves to the tc filters that its killed predecessor left (`lasting-filters.ts`).
+ * Those filters have the connections from before the restart, but their tables are frozen.
  *
- *     all  --it takes VIPs-->  segments of unknown connections  --its own filters last-->  nothing
+ *     all  --VIPs are announced-->  segments of unknown connections  --own lasting filters attached-->  nothing
  */
 import type { MuxProgram } from "./mux-program.js";
 
@@ -27,14 +27,14 @@ export class Deferral {
     this.#set("DEFERS_ALL", Infinity);
   }
 
-  /** From now on this process begins the connections. Filters that have had no traffic know none that matter. */
+  /** Lets this process handle new connections. Ends the deferral if the former filters have had no traffic. */
   takeOver(nowMs: number): void {
     if (this.#what !== "DEFERS_ALL") return;
     if (this.#program.hasDeferred) this.#set("DEFERS_UNKNOWN", nowMs + STEP_MS);
     else this.end();
   }
 
-  /** Takes the next step if the time is over. Ends it if the former filters are gone. */
+  /** Advances to the next step after `STEP_MS`. Ends the deferral if the former filters are gone. */
   look(nowMs: number, hasFilters: () => boolean): void {
     if (this.#what === "DEFERS_NOTHING") return;
     if (this.#program.hasDeferred) this.#untilMs = Math.min(this.#untilMs, nowMs + STEP_MS);

@@ -10,9 +10,7 @@ const ROUTE_HOPS = MUX_BPF.lengths.route.hops;
 const HOP = MUX_BPF.structs.hop;
 const { OWN_INTERFACE, OTHER_INTERFACE, TO_AGENT, HAS_VETH_PEER } = MUX_BPF.enums.hop_kind;
 
-/**
- * How a packet leaves; `enum hop_kind` in `mux.h`. The programs leave packets of the first and last way to the process.
- */
+/** How a packet leaves; `enum hop_kind` in `mux.h`. The programs pass packets of `stack` and `none` to the process. */
 export const HOP_KIND = {
   /** Through the kernel's IP stack, which waits for a neighbour's address and knows all kinds of interfaces. */
   stack: 0,
@@ -22,7 +20,7 @@ export const HOP_KIND = {
   other: OTHER_INTERFACE,
   /** To the Host Agent of this server, as if the packet had arrived at its interface. */
   agent: TO_AGENT,
-  /** Not at all. */
+  /** No next hop: the packet is dropped. */
   none: 16,
 } as const;
 
@@ -30,7 +28,7 @@ export interface Hop {
   readonly kind: (typeof HOP_KIND)[keyof typeof HOP_KIND];
   /** Index of the interface. */
   readonly interface: number;
-  /** True for a veth whose other end is in another network namespace. */
+  /** True for a veth whose peer is in another network namespace. */
   readonly hasVethPeer: boolean;
   /** Hardware addresses as text. */
   readonly to: string;
@@ -41,7 +39,7 @@ export interface Hop {
 
 const NO_MAC = "00:00:00:00:00:00";
 
-/** Returns a hop for a way that needs no interface. */
+/** Returns a hop without an interface or MAC addresses, for the kinds `stack` and `none`. */
 export const bareHop = (kind: Hop["kind"]): Hop => ({
   kind,
   interface: 0,
@@ -52,7 +50,7 @@ export const bareHop = (kind: Hop["kind"]): Hop => ({
 });
 
 export class HopTable {
-  /** Routes from this one on have never been set. */
+  /** One more than the highest route that has ever been set. */
   end = 0;
   readonly view: DataView;
   readonly #bytes: Uint8Array;

@@ -11,9 +11,9 @@ import type { Log } from "../../lib/runtime/env.js";
 
 export const LASTING_PROGRAMS = { ingress: "ananta_last_in", egress: "ananta_last_out" } as const;
 
-/** Behind the other filters of Ananta. Filters of one priority must be of one kind, so it is an unusual number. */
+/** tc priority, after Ananta's other filters. An unusual number, since filters of one priority must be of one kind. */
 const PRIORITY = 161;
-/** The handle at the ingress says whether the qdisc was created for the filters, and so ends with them. */
+/** The ingress handle records whether the qdisc was created for these filters, and must be deleted with them. */
 const HANDLES = { egress: 0xa180, ingress: 0xa181, ingressOfOwnQdisc: 0xa182 };
 
 const filterAt = (link: number, direction: Direction, handle: number): TcHook =>
@@ -31,7 +31,7 @@ export function removeLastingFilters(link: number): boolean {
   return ownsQdisc || removed.length > 0;
 }
 
-/** Each packet meets either the former filter or the new one. Returns the filters. */
+/** Attaches both filters, and returns them. Each atomically replaces a former one, so no packet is missed. */
 function attach(link: number, object: BpfObject): readonly TcHook[] {
   const isNewQdisc = createQdisc(link);
   const ofOwnQdisc = filterAt(link, "ingress", HANDLES.ingressOfOwnQdisc);
@@ -86,7 +86,7 @@ export class LastingFilters {
     }
   }
 
-  /** Call it after the program has got other tables. */
+  /** Attaches the filters again. Call it after the programs have been reloaded with resized tables. */
   renew(): void {
     const { links } = HostNetwork.shared.view;
     const renewed = links.filter(({ index }) => this.#attached.has(index));

@@ -1,5 +1,5 @@
 /**
- * Attaches the programs of a MUX for as long as the process lives. `lasting-filters.ts` has those that go on.
+ * Attaches the programs of a MUX for as long as the process lives. `lasting-filters.ts` has those that outlive it.
  *
  * Before Linux 6.6 a tc program is a filter, which outlives its process. The filter is therefore only a stub that jumps
  * to the program through a table, and the kernel empties that table when the process ends.
@@ -19,10 +19,10 @@ export interface Attached extends BpfLink {
   readonly isThere: () => boolean;
 }
 
-/** Places of the tc programs. `jump` is the index in the map `jumps` of `mux.bpf.c`. */
+/** Attachment points of the tc programs. `jump` is the index in the map `jumps` of `mux.bpf.c`. */
 const TC_PROGRAMS = {
   ingress: { program: "ananta_mux", direction: "ingress", stub: "ananta_mux_in", jump: 0, handle: 0xa17d, priority: 1 },
-  // after the agent's program, which must see the server's own calls to VIPs
+  // after the agent's program, which must see the server's own connections to VIPs
   egress: {
     program: "ananta_hairpin",
     direction: "egress",

@@ -53,7 +53,7 @@ export interface MuxProgramOptions {
 export interface Resized {
   readonly sizes: ArraySizes;
   readonly object: BpfObject;
-  /** The arrays that are new. It shares the others. */
+  /** The arrays that are new. `object` shares all others with the present programs. */
   readonly changed: readonly MapName[];
 }
 
@@ -89,7 +89,7 @@ export class MuxProgram implements KernelMemory {
     this.hops = new HopTable(this.arrays.routes);
   }
 
-  /** Changes nothing yet. Throws FAILED_PRECONDITION if the kernel refuses, for example for want of memory. */
+  /** Creates resized arrays, without using them yet. Throws FAILED_PRECONDITION if the kernel refuses (no memory). */
   resized(sizes: ArraySizes): Resized {
     const [before, after] = [this.#entries(this.sizes), this.#entries(sizes)];
     const changed = [...this.#reserved.keys()].filter((name) => before[name] !== after[name]);
@@ -145,8 +145,8 @@ export class MuxProgram implements KernelMemory {
   }
 
   /**
-   * Adds an address of this server: the process takes its tunnel packets, and the kernel gets the others. If it is also
-   * a locator of the server's Host Agent, the process takes only those that are meant for a MUX.
+   * Adds an address of this server: tunnel packets to it go to the process, and all others to the kernel's stack. If it
+   * is also a locator of the server's Host Agent, the process gets only the tunnel packets that are meant for a MUX.
    */
   listOwn(address: IpAddress, isLocator: boolean): void {
     this.#listed.set(addressBytes(address), Uint32Array.of(isLocator ? enums.listing.SHARED : enums.listing.TUNNELS));
@@ -162,7 +162,7 @@ export class MuxProgram implements KernelMemory {
     new Uint8Array(this.shared, SHARED.macs).set([...macOf(mac), ...macOf(mac)].slice(0, 2 * MAC_BYTES));
   }
 
-  /** Sets the index of the interface at which the Host Agent of this server takes tunnel packets. */
+  /** Sets the index of the interface at which the Host Agent of this server receives tunnel packets. */
   set agentInterface(index: number) {
     this.#shared.setUint32(SHARED.agent_interface, index, true);
   }
@@ -177,12 +177,12 @@ export class MuxProgram implements KernelMemory {
     this.#shared.setUint32(SHARED.defers, enums.deferral[what], true);
   }
 
-  /** True if a packet to a VIP has come while all were deferred. */
+  /** True if a packet to a VIP has arrived while `defers` was `DEFERS_ALL`. */
   get hasDeferred(): boolean {
     return this.#shared.getUint32(SHARED.has_deferred, true) !== 0;
   }
 
-  /** Tells the programs that the process runs. Half a second later they count it as late (`mux-alone.h`). */
+  /** Writes the process's heartbeat. After 0.5 s without one, the programs count it as late (`mux-alone.h`). */
   markAlive(monotonicNs = process.hrtime.bigint()): void {
     this.#shared.setUint32(SHARED.alive, Number(BigInt.asUintN(32, monotonicNs >> 20n)) || 1, true);
   }

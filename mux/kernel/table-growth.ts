@@ -4,7 +4,7 @@
  *
  *     new arrays -> one program after another -> copy the tables, and replace the programs at the interface
  *
- * Meanwhile the pipeline forwards what the old arrays have no room for, and new flows wait as pending ones.
+ * Meanwhile the pipeline forwards what the old arrays have no room for, and new flows stay pending in the kernel.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { BpfObject } from "../../lib/linux/bpf/bpf.js";
@@ -21,13 +21,13 @@ import {
 import type { MuxProgram, Resized } from "./mux-program.js";
 
 const MIB = 2 ** 20;
-/** Time in ms after a change of the sizes before tables may shrink, and before another attempt if it has failed. */
+/** Delays in ms: from a resize until tables may shrink, and from a failed resize until the next attempt. */
 const SHRINK_AFTER_MS = 10_000;
 const RETRY_MS = 10_000;
 
-/** The programs at the interface. */
+/** The attached eBPF programs that read the tables, and must be replaced when these are resized. */
 export interface Balancers {
-  /** Their names. */
+  /** Names of the programs. */
   readonly balancers: readonly string[];
   use(object: BpfObject): void;
 }
@@ -47,7 +47,7 @@ export class TableGrowth {
   readonly #options: GrowthOptions;
   readonly #limits: SizeLimits;
   #next: { readonly resized: Resized; readonly timer: Timer } | null = null;
-  /** Use for which the present sizes were found right. */
+  /** Table usage at the last check that needed no resize. The check is skipped while the usage stays the same. */
   #fitting: ArraySizes | null = null;
   #changedAtMs = -Infinity;
   /** Why the last attempt has failed; null: it has not. */
@@ -69,7 +69,7 @@ export class TableGrowth {
     return this.#options.tables.trustedFlowsIn(flowsMax(this.#options.program.sizes, this.#limits));
   }
 
-  /** Says what is short, if the tables cannot grow as they should. */
+  /** Warnings for the operator: a resize has failed, or the flow table is full and cannot grow. */
   get warnings(): readonly string[] {
     const { program, tables, bytesMax } = this.#options;
     if (this.#refusal !== null) return [`its tables cannot get another size: ${this.#refusal}`];
@@ -81,7 +81,7 @@ export class TableGrowth {
     ];
   }
 
-  /** Call it with every tick. */
+  /** Starts a resize if the usage of the tables needs one. Call it with every tick. */
   look(): void {
     const { clock, program } = this.#options;
     if (this.#next !== null) return;
@@ -98,7 +98,7 @@ export class TableGrowth {
     if (clock.nowMs() - this.#changedAtMs >= pauseMs) this.#attempt(() => this.#goOn(program.resized(sizes), []));
   }
 
-  /** Does all steps of a change at once. For the time before the MUX attracts packets. */
+  /** Resizes the tables synchronously. Blocks the event loop, so call it only before the MUX announces VIPs. */
   fitNow(): void {
     const { attached } = this.#options;
     this.stop();
@@ -121,7 +121,7 @@ export class TableGrowth {
     return { ...tables.used(), routes: program.hops.end, pendingBuckets: program.sizes.pendingBuckets / 2 };
   }
 
-  /** Loads the next program in another turn. `loaded`: names of those that have been loaded. */
+  /** Loads the next program in a later event-loop turn. `loaded`: names of the programs loaded so far. */
   #goOn(resized: Resized, loaded: readonly string[]): void {
     const step = (): void => {
       const name = this.#options.attached()?.balancers.find((each) => !loaded.includes(each));
@@ -146,7 +146,7 @@ export class TableGrowth {
     }
   }
 
-  /** A failure ends the process, because its tables would no longer be those of the programs. */
+  /** Switches to the new arrays. A failure ends the process, which would no longer share tables with its programs. */
   #finish(resized: Resized): void {
     const { clock, log, program, tables, attached } = this.#options;
     if (!canResize(program.sizes, resized.sizes, this.#used())) {

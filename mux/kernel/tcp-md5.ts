@@ -34,7 +34,7 @@ export interface TcpOptions {
   readonly from: IpAddress;
   /** Index of the interface if the addresses are link-local. */
   readonly scope?: number;
-  /** The connection ends with ETIMEDOUT if the other end takes none of the sent bytes for this time in ms. */
+  /** The connection ends with ETIMEDOUT if sent data stays unacknowledged for this time in ms (TCP_USER_TIMEOUT). */
   readonly sendTimeoutMs: number;
 }
 

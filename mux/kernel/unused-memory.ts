@@ -7,6 +7,6 @@ const registry = new FinalizationRegistry<() => void>((free) => free());
  * after an explicit `free` would end the process.
  */
 export function freedWhenUnused(memory: SharedMemory): SharedMemory {
-  registry.register(memory.bytes, memory.free.bind(null)); // it must not refer to `memory`
+  registry.register(memory.bytes, memory.free.bind(null)); // a closure over `memory` would keep it alive
   return memory;
 }

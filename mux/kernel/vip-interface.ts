@@ -43,7 +43,7 @@ export class VipInterface {
     const tun = openTun(this.#name);
     const watchdog = spawn(process.execPath, [...WATCHDOG_OPTIONS, WATCHDOG, this.#name], {
       stdio: ["pipe", "ignore", "inherit", tun],
-      detached: true, // Ctrl-C in the terminal is for this process only, which then withdraws in order
+      detached: true, // Ctrl-C must reach only this process, which then withdraws its routes cleanly
     });
     closeSync(tun);
     this.#watchdog = watchdog;
@@ -76,7 +76,7 @@ export class VipInterface {
     done: (problem: string | null) => void,
   ): void {
     const host = (vip: IpAddress): string => `${vip}/${vip.includes(":") ? 128 : 32} dev ${this.#name}`;
-    const hasIpv6 = existsSync("/proc/net/if_inet6"); // a kernel without it refuses the first line
+    const hasIpv6 = existsSync("/proc/net/if_inet6"); // without IPv6, `addrgenmode` fails
     const lines = [
       ...(hasIpv6 ? [`link set dev ${this.#name} addrgenmode none`] : []),
       `link set dev ${this.#name} up`,

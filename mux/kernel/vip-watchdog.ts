@@ -1,13 +1,13 @@
 /**
  * Child process of a MUX that holds the interface with the routes of VIPs (descriptor 3, see vip-interface.ts). It
  * removes the routes when the MUX sends no data any more. It ignores signals: a service manager sends them to all
- * processes of a service, and the parent must first withdraw its routes in order.
+ * processes of a service, and the parent must first withdraw its routes cleanly.
  */
 import { execFile } from "node:child_process";
 import { setPriority } from "node:os";
 
 const SILENT_MS = 2_000;
-/** Maximum time in ms for removing the routes. The end of the interface removes the rest. */
+/** Maximum time in ms for removing the routes. Any that remain disappear with the interface. */
 const FLUSH_MS = 1_000;
 
 /** Priority of the process, so that routes end in time when all cores are busy. */

@@ -1,11 +1,11 @@
 /**
- * The choice among the candidates for a connection, and all that it depends on. The kernel's program reads and counts
- * in the same memory (`mux/kernel/bpf/mux-dispatch.h`).
+ * Chooses the member for a new connection among its candidates, by rank and connection count. The eBPF program reads
+ * and updates the same counters in shared memory (`mux/kernel/bpf/mux-dispatch.h`).
  *
  *     best rank: ready, then warming up, then avoided -> fewest connections for its weight -> first candidate
  *
  * A MUX sees the clients' handshakes and ends at once (`syn-cache.ts`). It misses the resets of backends and the
- * connections of other MUXes, and cannot tell a forged ACK. Hosts know the truth, and correct it five times a second.
+ * connections of other MUXes, and cannot detect a forged ACK. Hosts report the true counts five times a second.
  *
  * (B1) Handshakes count until the next tick, so that a burst spreads over the members. While many are never completed,
  *      as in a flood, they do not count.
@@ -29,8 +29,8 @@ const WARMING = 1;
 const AVOIDED = 2;
 
 /**
- * A host's number is some ms old, and includes the short connections of other MUXes. In a busy pool, differences up to
- * `NOISE_MAX` are therefore corrected only by this part for each report.
+ * The count that a host reports is some ms old, and includes short connections of other MUXes. In a busy pool, each
+ * report therefore corrects only this fraction of a difference of up to `NOISE_MAX` connections.
  */
 const CORRECTION_GAIN = 1 / 8;
 const NOISE_MAX = 4;
@@ -39,18 +39,18 @@ const FLOOD_WINDOW_MS = 500;
 const isFlood = (begun: number, opened: number): boolean => begun - opened > Math.max(20, begun / 5);
 
 interface DispatchedPool {
-  /** Slots of the members that take new flows, with their weights. A carrier DIP has a part of its member's. */
+  /** Weights of the members that get new flows, by slot. The carrier DIPs of one member share its weight equally. */
   readonly weights: ReadonlyMap<number, { readonly memberId: number; readonly weight: number }>;
   readonly counts: boolean;
 }
 
 export class MemberLoads {
   readonly #words: Int32Array;
-  /** Of each member: the fraction of a connection that is still to be corrected, and `begun` at the last report. */
+  /** Per member: the fraction of a connection that is still to be corrected, and `begun` at the last report. */
   readonly #errors: Float32Array;
   readonly #begunBefore: Int32Array;
   readonly #pools = new Map<number, DispatchedPool>();
-  /** Sums of `begun` and `opened` at the beginning of the window, for each pool that counts. */
+  /** Sums of `begun` and `opened` at the start of the flood window, for each pool with least connections. */
   readonly #handshakes = new Map<number, { begun: number; opened: number } | null>();
   readonly #slowStart = new SlowStart();
   readonly #candidates = new Int32Array(CANDIDATES_MAX);
@@ -67,16 +67,16 @@ export class MemberLoads {
     return this.#handshakes.size > 0;
   }
 
-  /** Members from this one on take no new flows of a pool that dispatches. `membersEnd`: likewise of any pool. */
+  /** Returns the number of load records in use: one more than the highest slot in `#pools`, at most `membersEnd`. */
   end(membersEnd: number): number {
     let end = this.#pools.size === 0 ? 0 : membersEnd;
     while (end > 0 && this.#get(end - 1, LOAD.pool_id) === 0) end--;
     return end;
   }
 
-  // ---- the choice ----
+  // ---- choosing a member ----
 
-  /** Returns the member for a new connection, or `NOT_FOUND`. `ruleBit`: of its rule. `counts`: least connections. */
+  /** Returns the member for a new connection, or `NOT_FOUND`. `counts`: use least connections. */
   choose(pool: Pool, hash: number, ruleBit: number, counts: boolean): number {
     const owner = pool.select(hash);
     if (owner === NOT_FOUND || (!counts && this.#rank(owner, hash, ruleBit) === READY)) return owner;
@@ -102,7 +102,7 @@ export class MemberLoads {
     return this.#rank(member, hash, ruleBit) === READY;
   }
 
-  /** Only for pools that dispatch, or have sticky clients. */
+  /** True if the member gets the pool's new flows. Valid only for pools that dispatch or have sticky clients. */
   takesFlows(member: number, poolId: number): boolean {
     return this.#get(member, LOAD.pool_id) === poolId;
   }
@@ -132,7 +132,7 @@ export class MemberLoads {
     this.#add(member, LOAD.half_open, 1);
   }
 
-  /** A handshake is over, or has moved to another member. */
+  /** Uncounts a half-open connection that has completed, or has moved to another member. */
   abandoned(member: number): void {
     if (this.#get(member, LOAD.half_open) > 0) this.#add(member, LOAD.half_open, -1);
   }
@@ -147,10 +147,10 @@ export class MemberLoads {
     if (this.#get(member, LOAD.open) > 0) this.#add(member, LOAD.open, -1);
   }
 
-  /** Takes the number of open connections that the member's host reports. */
+  /** Corrects the member's count of open connections towards the number that its host reports. */
   correct(member: number, reported: number): void {
     const [open, begun] = [this.#get(member, LOAD.open), this.#get(member, LOAD.begun)];
-    // Among idle members, a single connection too many would lose every choice.
+    // An idle member is corrected at once: a count that is too high by one would keep all new connections from it.
     const mayBeNoise = reported > 0 && begun !== this.#begunBefore[member] && Math.abs(reported - open) <= NOISE_MAX;
     const error = mayBeNoise ? this.#errors[member]! + (reported - open) * CORRECTION_GAIN : reported - open;
     this.#set(member, LOAD.open, Math.max(0, open + Math.trunc(error)));
@@ -165,7 +165,7 @@ export class MemberLoads {
 
   // ---- pools ----
 
-  /** Follows a pool that has been stored. */
+  /** Updates weights and slow start after a pool has been added or changed. */
   putPool({ poolId, item, members: serving }: Pool, members: MemberTable): void {
     const before = this.#pools.get(poolId);
     this.#forget(poolId);

@@ -1,16 +1,16 @@
 /**
- * The MUX's part of redispatch. A host reports that a member does not take the connections of a rule, and returns the
- * SYN (`agent/dataplane/dispatch/redispatch.ts`). The MUX avoids that member for a moment, and tries another:
+ * The MUX's part of redispatch. A host reports that a member does not accept a rule's connections, and returns the SYN
+ * (`agent/dataplane/dispatch/redispatch.ts`). The MUX avoids that member for a moment, and tries another:
  *
- *     a candidate that is not avoided -> any such member -> an avoided one, which may be back
- *     none is left, or four have had it:
- *         one was silent       -> last try there: it may only be slow
+ *     a candidate that is not avoided -> any member that is not avoided -> an avoided one, which may be back
+ *     no member is left, or four have been tried:
+ *         one was silent       -> last try at that member: it may only be slow
  *         all are closed       -> last try: the client gets the backend's refusal
- *         else                 -> dropped: the client repeats it, and a restart is over by then
+ *         else                 -> dropped: the client retransmits, and a backend's restart is over by then
  *
  * Invariants
  * (R1) A SYN is at one member at a time: only the host to which its flow leads can return it.
- * (R2) A SYN goes to hosts at most five times, and each pool has a limit of the rate.
+ * (R2) A SYN goes to hosts at most five times, and the resent SYNs of each pool are rate-limited.
  */
 import { CANDIDATES_MAX, listCandidates } from "../../../lib/dataplane/candidates.js";
 import { DROP } from "../../../lib/dataplane/drop-reasons.js";
@@ -35,11 +35,11 @@ const TRIES_MAX = 4;
 /** Maximum number of SYNs of one pool that are sent again per second. Avoidance keeps real clients far below it. */
 const RESENT_PER_SECOND = 2_000;
 /**
- * Time in ms after a return for which the tries of a SYN are remembered. It must outlast the next try: a host waits up
- * to 0.5 s for its backend, and an idle one notices the end of that time 0.4 s late (R2).
+ * Time in ms for which the members tried for a SYN are remembered after it has returned. Must outlast the next try
+ * (R2): a host waits up to 0.5 s for its backend, and an idle host notices that timeout 0.4 s late.
  */
 const TRIES_MS = 1_500;
-/** The same after the last try has begun. The client repeats its SYN after 1 s, and that copy begins anew. */
+/** Replaces `TRIES_MS` for the last try. Short, so that the client's retransmission after 1 s starts afresh. */
 const LAST_TRY_MS = 500;
 const AVOID_MAX_MS = 5_000;
 
@@ -66,9 +66,9 @@ export class ReturnedSyns {
   /** Number of SYNs that went to another member, since the start. */
   redispatched = 0;
   readonly #parts: ReturnedSynsParts;
-  /** By `avoidanceKey`. */
+  /** Members that new connections of a rule avoid at present, by `avoidanceKey`. */
   readonly #avoided = new Map<number, { member: number; ruleBit: number; state: PortState; until: number }>();
-  /** By flow hash and sequence number. */
+  /** Members tried for each returned SYN, by flow hash and sequence number. `isOver`: the last try has begun. */
   readonly #tries = new Map<string, { tried: Tried; isOver: boolean; until: number }>();
   readonly #limits = new WeakMap<Pool, TokenBucket>();
 
@@ -106,7 +106,7 @@ export class ReturnedSyns {
     this.#parts.tables.loads.setAvoided(member, ruleBit, avoidMs > 0);
   }
 
-  /** Fills the header. False: the packet is no SYN to the port of the report. */
+  /** Parses the returned SYN into `header`. False: the packet is not a SYN to the report's VIP and port. */
   #parse(batch: PacketBatch, syn: Uint8Array, { vipId, port }: PortReport): boolean {
     const { header, tables } = this.#parts;
     if (parseIpPacket(batch.view, syn.byteOffset, syn.length, header) !== NO_FAULT) return false;
@@ -125,12 +125,12 @@ export class ReturnedSyns {
     const { rules, members, dips, hasher } = tables;
     const { vipId, state } = report;
     const ports = (header.sourcePort << 16) | header.destinationPort;
-    const hash = hasher!.header(header, ports, PROTOCOL_TCP, DISTRIBUTION_FIVE_TUPLE); // no packet comes without it
+    const hash = hasher!.header(header, ports, PROTOCOL_TCP, DISTRIBUTION_FIVE_TUPLE); // packets imply a hasher
     const sequence = batch.view.getInt32(header.transportOffset + TCP_SEQUENCE);
     let entry = flows.find(hash, header, vipId, ports, PROTOCOL_TCP);
     const sentTo = entry === NOT_FOUND ? NOT_FOUND : handshakes.memberOfSyn(entry, header, sequence);
     const isElsewhere = sentTo !== NOT_FOUND && !dips.haveSameLocator(members.dipSlot[sentTo]!, members.dipSlot[from]!);
-    // A silent member returns its copy late. Another copy may have led to a whole connection by then.
+    // A silent member returns the SYN late. A retransmission may have opened and closed the connection by then.
     const hasEnded =
       entry !== NOT_FOUND && sentTo === NOT_FOUND && flows.has(entry, CLOSED) && flows.isn(entry) === sequence;
     const key = `${hash} ${sequence}`;
@@ -184,7 +184,7 @@ export class ReturnedSyns {
     return bestOf([...candidates, ...members.subarray(first), ...members.subarray(0, first)]);
   }
 
-  /** Returns the member that gets the SYN once more. `NOT_FOUND`: the client is to wait. */
+  /** Returns the member for the last try. `NOT_FOUND`: the SYN is dropped, and the client retransmits it. */
   #lastTry(rule: number, from: number, tried: Tried): number {
     for (const [member, state] of tried) if (state === "silent") return member;
     const { rules } = this.#parts.tables;

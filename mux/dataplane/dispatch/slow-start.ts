@@ -1,10 +1,10 @@
 /**
  * Slow start: the share of a member that has come up rises evenly over the time that its pool sets. Shares are relative
- * to the warmest member, so members that come up together serve as if they were warm. A MUX takes the members that it
- * finds at its own start for warm.
+ * to the member that has been up longest, so members that come up together get full shares. A MUX treats the members
+ * that are up when it starts as fully warmed up.
  */
 
-/** `FULL_SHARE` in `mux-dispatch.h`. */
+/** Share of a member that has finished slow start. Must equal `FULL_SHARE` in `mux-dispatch.h`. */
 export const FULL_SHARE = 256;
 
 interface WarmingPool {
@@ -19,7 +19,7 @@ export class SlowStart {
   readonly #warming = new Set<number>();
   #tickedAt: number | null = null;
 
-  /** `up`: `memberIdOf` the members that are up and take new flows. `seconds` 0: the pool has no slow start. */
+  /** `up`: ids (`memberIdOf`) of the members that are up and get new flows. `seconds` 0: no slow start. */
   put(poolId: number, seconds: number, up: readonly number[]): void {
     const before = this.#pools.get(poolId);
     this.remove(poolId);
@@ -41,7 +41,7 @@ export class SlowStart {
     this.#tickedAt = now;
     const changed = [...this.#warming];
     for (const poolId of changed) {
-      const { lengthMs, agesMs } = this.#pools.get(poolId)!; // it is removed from both together
+      const { lengthMs, agesMs } = this.#pools.get(poolId)!; // `#warming` is a subset of `#pools`
       for (const [member, ageMs] of agesMs) agesMs.set(member, Math.min(lengthMs, ageMs + passedMs));
       if (Math.min(...agesMs.values()) >= lengthMs) this.#warming.delete(poolId);
     }

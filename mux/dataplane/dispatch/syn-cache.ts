@@ -1,14 +1,14 @@
 /**
- * The recent connections of pools with least connections, so that each counts once, and copies of its SYN follow it.
+ * SYN cache of the pools with least connections: counts each connection once, and sends copies of a SYN to one member.
  * The kernel's program uses the same memory (`mux/kernel/bpf/mux-dispatch.h`).
  *
- *     SYN -> opening --next segment--> open --FIN or RST--> free
+ *     SYN -> half open --next segment--> open --FIN or RST--> free
  *
- * The table never grows, and a SYN displaces whatever has its place. The end of a displaced connection is not counted
- * here, but by the next report of its host.
+ * The table never grows: a SYN evicts the record at its index. The end of an evicted connection is not counted here;
+ * the next report of its host corrects the count.
  *
- * A *rival* is a handshake whose ports have an entry that leads to another member. During a flood its record may be all
- * that knows of it, so only another rival displaces it, for 5 to 10 s.
+ * A *rival* is a handshake whose five-tuple has a flow entry for another member. During a flood its record may be the
+ * only state of that handshake, so for 5 to 10 s only another rival evicts it.
  */
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -21,7 +21,7 @@ const { cached_syn: RECORD } = KERNEL_LAYOUT;
 const { FREE, HALF_OPEN, OPEN } = MUX_BPF.enums.syn_stage;
 const RECORDS = MUX_BPF.maps.syn_cache.entries;
 
-/** Interval in ms in which `is_rival` goes from 1 to 2, and then to 0. */
+/** Interval in ms of ageing `is_rival` from 1 to 2, and from 2 to 0. A rival is thus protected for 5 to 10 s. */
 const AGEING_MS = 5_000;
 
 interface Rival {
@@ -30,7 +30,7 @@ interface Rival {
   readonly sequence: number;
 }
 
-/** A flow is known by its place in the flow table. */
+/** Records are identified by the table hash of their flow (`flow-index.ts`). */
 export class SynCache {
   readonly #words: Int32Array;
   readonly #loads: MemberLoads;
@@ -48,7 +48,7 @@ export class SynCache {
     return isCopy ? this.#words[at + RECORD.member]! : NOT_FOUND;
   }
 
-  /** Notes a SYN that goes to the member. */
+  /** Records and counts a SYN that goes to the member. */
   begin(tableHash: number, sequence: number, member: number, generation: number, isRival: boolean): void {
     if (this.memberOfCopy(tableHash, sequence) === member) return;
     const words = this.#words;
@@ -64,7 +64,7 @@ export class SynCache {
     words[at + RECORD.is_rival] = Number(isRival);
   }
 
-  /** Returns the handshake of a rival to this member, or null. The caller stores it, so it is returned only once. */
+  /** Returns the flow's half-open rival if it is not at `member`, else null. Only once: the caller stores it. */
   takeRival(tableHash: number, member: number): Rival | null {
     const words = this.#words;
     const at = this.#find(tableHash);
@@ -75,7 +75,7 @@ export class SynCache {
     return { member: word(RECORD.member), generation: word(RECORD.generation), sequence: word(RECORD.sequence) };
   }
 
-  /** Notes another segment that goes to the member. `hasSuccessor`: a handshake with another one may be under way. */
+  /** Records a segment after the SYN. `hasSuccessor`: the same ports may have a handshake with another member. */
   follow(tableHash: number, tcpFlags: number, sequence: number, member: number, hasSuccessor: boolean): void {
     const words = this.#words;
     const at = this.#find(tableHash);

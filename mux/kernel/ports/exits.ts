@@ -1,4 +1,4 @@
-/** The ways on which the process of a MUX sends packets. Each packet costs a system call. */
+/** The sockets by which the process of a MUX sends packets. Each packet costs a system call. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { PACKET_BYTES_MAX, type PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { addressBytes, AF_INET, AF_INET6 } from "../../../lib/linux/network/netlink-messages.js";
@@ -12,7 +12,7 @@ const SOL_SOCKET = 1;
 const SO_SNDBUFFORCE = 32;
 /** Mark of frames for the Host Agent; as in `common.h`. */
 const TO_OWN_AGENT = 0x4d;
-/** Room for packets that wait for a neighbour or for a NIC. */
+/** Size of a raw socket's send buffer, for packets that wait for neighbour resolution or for a NIC. */
 const ROOM_BYTES = 4 << 20;
 
 export class Exits {
@@ -24,7 +24,7 @@ export class Exits {
   /** -1: the kernel has no IPv6. */
   readonly #ipv6 = openRaw(AF_INET6);
   readonly #packet = new Uint8Array(PACKET_BYTES_MAX);
-  /** Has room for the socket address of each family. */
+  /** Buffer for a `sockaddr_in` or `sockaddr_in6`. */
   readonly #address = new Uint8Array(28);
   readonly #addressView = new DataView(this.#address.buffer);
   /** Addresses to which the raw sockets are bound, by their descriptors. */
@@ -36,7 +36,7 @@ export class Exits {
     if (!this.#frames.send(batch, index, NOT_CUT)) this.unsent++;
   }
 
-  /** As `byInterface`, for the MUX's own one. Its egress program hands the frame to the agent of this server. */
+  /** Sends a marked frame by the MUX's own interface, whose egress program redirects it to this server's agent. */
   toAgent(batch: PacketBatch, index: number, addresses: DataView, at: number, link: number): void {
     this.#toAgent.aim(link, addresses, at);
     if (!this.#toAgent.send(batch, index, NOT_CUT)) this.unsent++;

@@ -6,18 +6,18 @@ import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
 import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
 
 const TAP = "ananta-mux";
-/** Enough for a super-packet of 64 KiB in small segments. */
+/** Enough for a GSO packet of 64 KiB in small segments. */
 const SEGMENTS = { packets: 1_024, bytes: 1 << 19 };
 
 export class MuxTap {
-  /** Number of super-packets that had too many segments. */
+  /** Number of GSO packets that were dropped because they had too many segments. */
   notCut = 0;
   #device = new TapDevice(TAP);
   readonly #take: TakePackets;
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #lost = { queue_full: 0, not_sent: 0 };
 
-  /** `receive` gets super-packets cut into the packets that the pipeline expects. A batch is valid during the call. */
+  /** `receive` gets batches of packets, with GSO packets already segmented. A batch is valid only during the call. */
   constructor(receive: (batch: PacketBatch) => void) {
     const segments = this.#segments;
     this.#take = (batch, how) => {
@@ -39,7 +39,7 @@ export class MuxTap {
     return this.#lost.queue_full;
   }
 
-  /** Takes the device up again. Returns true if it was deleted, and has another index now. */
+  /** Sets the device up again if it is down. Returns true if it had to be recreated, which changes its index. */
   restore(view: NetworkView): boolean {
     if (this.#device.restore(view) === null) return false;
     const before = this.#device;
