@@ -3,10 +3,10 @@
 // New TCP connections and UDP flows from a MUX to an endpoint of this host. The kernel translates them from the first
 // packet on, and logs the headers (host-log.h). The agent soon adds those that last to the offloaded flows.
 //
-//   SYN or datagram -> endpoint? -> security groups -> a seat -> `pending_flows` -> backend
-//                                                                      '-> log -> agent
+//   SYN or datagram -> endpoint? -> security groups -> connection limit -> `pending_flows` -> backend
+//                                                                                '-> log -> agent
 //
-// The agent gets the packets themselves only where it must decide. host-floods.h limits both ways to the agent.
+// The agent gets the packets themselves only where it must decide. host-floods.h rate-limits those and the log.
 #pragma once
 #include "host-leases.h"
 #include "host-returns.h"
@@ -15,8 +15,8 @@
 #define WELL_KNOWN_PORT_MAX 1023
 #define OTHER_PORTS 3                // `lib/dataplane/kernel-ports.ts`
 #define COOKIE_OTHER_SHIFT 29        // likewise
-#define COOKIE_ESTABLISHED (1 << 28) // of a packet from the wire
-#define COOKIE_RETURNED (1 << 28)    // of a packet from the backend
+#define COOKIE_ESTABLISHED (1 << 28) // from the wire: the first logged segment of an established connection
+#define COOKIE_RETURNED (1 << 28)    // from the backend: the kernel has returned the SYN that this reset refuses
 
 static __always_inline bool is_mapped(const struct address *address) {
   return !address->word[0] && !address->word[1] && address->word[2] == bpf_htonl(IPV4_MAPPED);
@@ -31,7 +31,7 @@ static __always_inline bool is_odd_address(const struct address *address, bool i
   return first == 0 || first == LOOPBACK || ipv4 >> 16 == LINK_LOCAL || first >= MULTICAST_FIRST;
 }
 
-// True if the kernel can lower the MSS of a SYN: it has no options, or begins with this one, as usual.
+// True if the kernel can clamp the MSS of a SYN: the SYN has no options, or the MSS is the first one, as usual.
 static __always_inline bool has_usual_options(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u8 option[2];
   __u32 at = ETH_HLEN + meta->outer_bytes + ip_header_bytes(meta->is_ipv6) + sizeof(struct tcphdr);
@@ -46,7 +46,7 @@ static __always_inline bool is_usual(struct __sk_buff *skb, const struct packet_
   return fits_log(meta) && (!(meta->tcp_flags & TCP_SYN) || has_usual_options(skb, meta));
 }
 
-// Sets the translation of a packet whose flow is not known yet. `mss`: longest segment that fits the tunnel.
+// Sets the translation of a packet whose flow is not offloaded yet. `mss`: longest segment that fits the tunnel.
 static __always_inline enum verdict translate_by(struct packet_meta *meta, struct flow *flow, struct ports ports,
                                                  __u32 mss) {
   meta->flow = flow;
@@ -62,8 +62,8 @@ static __always_inline enum closed closed_by(const struct packet_meta *meta, enu
 
 // ---- the endpoint and the flow of a client's packet ----
 
-// Returns the number of the backend that a datagram or the SYN of a connection has named, or -1. `is_syn`: this packet
-// is that SYN. It is static, because Linux 6.1 does not take an argument of a global function as the key of a map.
+// Returns the number of the backend in the backend tag of a datagram or of a connection's SYN, or -1. `is_syn`: this
+// packet is that SYN. Static, because Linux 6.1 rejects a map key that points into an argument of a global function.
 static __noinline int named_backend(const struct flow_key *key, bool is_syn) {
   bool is_datagram = (__u8)key->protocol == IPPROTO_UDP;
   struct pending_flow *named = is_datagram ? 0 : bpf_map_lookup_elem(&pending_flows, key);
@@ -102,31 +102,31 @@ static __always_inline struct endpoint *endpoint_of(const struct packet_meta *me
   return bpf_map_lookup_elem(&vip_endpoints, &key);
 }
 
-// Key of the backend's answers, if it sees the client's own port.
+// Returns the key of the backend's replies, assuming that the client's port is not translated.
 static __always_inline struct flow_key inside_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   __u16 port = endpoint->in.port ? endpoint->in.port : meta->key.destination_port;
   return (struct flow_key){endpoint->in.address,  meta->key.source,        {{0, 0, 0, endpoint->from}}, port,
                            meta->key.source_port, (__u8)meta->key.protocol};
 }
 
-// Returns the client's port for `other` 0, and else one of those that follow it, like `otherPortOf`.
+// Returns the client's port plus `other`, wrapped into the ports above 1023, like `otherPortOf`. 0 keeps the port.
 static __always_inline __u16 other_port(__u16 port, __u32 other) {
   const __u32 first = WELL_KNOWN_PORT_MAX + 1, ports = 65536 - first;
   return other ? bpf_htons(first + (bpf_ntohs(port) - first + other + ports) % ports) : port;
 }
 
-// True if a new flow must not have the ports of this entry, which is not its own.
+// True if the flow of this entry still uses its ports, so that another flow must not get them.
 static __always_inline bool holds_ports(const struct pending_flow *pending) {
   if (pending->endpoint.protocol == IPPROTO_UDP) return seen_now() - pending->begun < UDP_IDLE_SEEN;
   return pending->closed != BOTH_CLOSED;
 }
 
-// A client may use one port for two endpoints that lead to the same port of a backend, which then must see another port
-// for one of the flows. Puts that into `inside`, and returns its number for `other_port`; -1: the agent decides.
+// A client may use one port for two endpoints that lead to the same backend port. The backend must then see another
+// client port for one flow. Puts that port into `inside`, and returns its number for `other_port`; -1: ask the agent.
 static __noinline int choose_port(const struct packet_meta *meta, struct flow_key *inside,
                                   const struct log_state *state) {
   bool may_be_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
-  bool is_offloaded = may_be_first && find_flow(&meta->key); // such a flow has the client's own port
+  bool is_offloaded = may_be_first && find_flow(&meta->key); // offloaded: the client's port is not translated
   int free = -1;
   for (int other = 0; other <= OTHER_PORTS && !is_offloaded; other++) {
     inside->destination_port = other_port(meta->key.source_port, other);
@@ -134,7 +134,7 @@ static __noinline int choose_port(const struct packet_meta *meta, struct flow_ke
     bool is_over = pending && pending->closed == BOTH_CLOSED;
     if (pending && is_of_client(pending, meta) && !(is_over && may_be_first)) return other;
     if (!may_be_first || free >= 0) continue;
-    // The note of the agent may be about this very flow.
+    // An entry with a stage below UNLOGGED names no VIP, so it may belong to this very flow.
     if (pending && pending->stage < UNLOGGED && !is_over && !is_agent_late(state, seen_now())) return -1;
     if ((!pending || !holds_ports(pending)) && !find_flow(inside)) free = other;
   }
@@ -151,8 +151,8 @@ static __always_inline bool is_relayed(struct __sk_buff *skb, const struct packe
          id == bpf_htons(RELAY_ID);
 }
 
-// True if no offloaded flow has the ports of a first packet. A SYN ends a known connection to the same port of the
-// backend, whose end the agent may not have read yet. If that is still open, it goes on as a pending flow.
+// True if no offloaded flow blocks the ports of a first packet. A SYN invalidates an offloaded connection to the same
+// backend port, whose end the agent may not have read yet. If it is still open, it continues as a pending flow.
 static __noinline bool frees_ports(const struct packet_meta *meta, const struct endpoint *endpoint,
                                    const struct flow_key *inside) {
   struct flow *offloaded = find_flow(&meta->key);
@@ -165,10 +165,10 @@ static __noinline bool frees_ports(const struct packet_meta *meta, const struct 
   return true;
 }
 
-// True for a datagram that is better left to an agent that works.
+// True for a datagram that the agent should handle, unless the agent is late.
 static __always_inline bool is_ambiguous(const struct packet_meta *meta, const struct endpoint *endpoint) {
   if (is_of_tcp(meta) || is_carrier(endpoint)) return false;
-  // Without an entry, the pipeline would take the answer to such a port for a request of the backend.
+  // Without a flow entry, the pipeline would mistake the backend's reply to a well-known port for an outbound request.
   if (bpf_ntohs(meta->key.source_port) <= WELL_KNOWN_PORT_MAX) return true;
   return endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX; // it may be a SNAT port
 }
@@ -209,9 +209,9 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
   begun->closed = 0;
   begun->cookie = endpoint->cookie;
   begun->number = is_open ? pending->number : 0;
-  // The answer to a SYN for the ports of a known connection belongs to the same VIP, whatever it is.
+  // If the SYN has the five-tuple of an offloaded connection, any reply of the backend belongs to this VIP.
   begun->is_answered = (is_open && pending->is_answered) || (endpoint->shares_port && find_flow(&meta->key));
-  // A flood takes no seats, and the client's next segment is early enough for the agent's decision.
+  // SYNs of a flood do not count towards `maxConnections`. The agent decides when the client's next segment arrives.
   bool is_flood = begun->stage == UNLOGGED && !is_agent_late(state, now);
   bool has_seat = pending && pending->seat == HAS_SEAT;
   bool lacks_seat = endpoint->seats && !has_seat && (is_flood || !take_seat(endpoint));
@@ -231,7 +231,7 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
 
 // ---- packets of a client ----
 
-// Follows a client's segment after the SYN of a pending connection. Returns false if the agent gets it.
+// Tracks a client's segment after the SYN of a pending connection. Returns false if the agent must get the segment.
 static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_meta *meta,
                                           const struct endpoint *endpoint, struct pending_flow *pending,
                                           const struct log_state *state) {
@@ -308,7 +308,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (meta->tcp_flags & TCP_SYN && is_of_carried(&meta->key)) pending->is_answered = true; // also if the agent gets it
   struct endpoint *endpoint = endpoint_of_flow(served, &meta->key, pending);
   if (!endpoint || is_refusal(meta->tcp_flags) || !is_usual(skb, meta)) return FOR_AGENT;
-  // Another backend may have got the endpoint.
+  // The endpoint may have been reassigned to another backend since the flow began.
   if (endpoint->from != meta->key.at.word[3] || !is_same(&endpoint->in.address, &meta->key.source)) return FOR_AGENT;
   if (meta->tcp_flags & TCP_SYN) pending->is_answered = true;
   // The backend has an older connection with these ports, perhaps by another VIP. The next SYN gets another port.
@@ -323,7 +323,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   if (is_of_time_wait(meta, pending)) track_closed(pending, endpoint, BOTH_CLOSED);
   bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
   bool is_returned = is_refused && take_syn(meta, pending, endpoint);
-  // Else the agent returns the SYN. If it is late, the client gets the refusal and need not wait.
+  // If the kernel cannot return the SYN, the agent does. If the agent is late, the client gets the reset at once.
   if (is_refused && !is_returned && !is_agent_late(state, seen_now())) {
     if (!stats) return FOR_AGENT;
     __sync_fetch_and_add(&stats->limited, 1);
@@ -337,7 +337,7 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   return translate_by(meta, flow, (struct ports){pending->endpoint.port, pending->client_port}, endpoint->mss);
 }
 
-// Lowers the first option of a translated SYN, its MSS. Returns 0 if successful.
+// Clamps the MSS of a translated SYN, which must be its first option. Returns 0 if successful.
 static __always_inline int clamp_mss(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u32 transport = ETH_HLEN + ip_header_bytes(meta->is_ipv6);
   __u32 at = transport + sizeof(struct tcphdr) + TCP_OPTION_MSS_BYTES - sizeof(__u16);

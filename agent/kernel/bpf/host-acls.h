@@ -3,20 +3,20 @@
 // Security groups as tables in which the longest prefix of the peer's address decides (`lib/dataplane/acl.ts`). A
 // verdict takes one look-up, however many rules there are.
 //
-// The kernel only lets flows pass. The agent decides about all others, because it may have an entry for them already.
+// The kernel only admits flows. A denied packet goes to the agent, which may already have an entry for its flow.
 #pragma once
 #include "../../../lib/linux/bpf/common.h"
 
 #define ACL_ENTRIES_MAX 65536
 #define OPEN 0 // number of the ACL that allows everything
 
-// `bits` includes those of `acl`.
+// Key of an LPM trie. `bits`: the prefix length, including the 32 bits of `acl`.
 struct acl_key {
   __u32 bits, acl;
   struct address peer;
 };
 
-// Those of endpoints. Value 0: denied.
+// The ACLs of endpoints. Value 0: denied.
 PREFIX_MAP(acls, struct acl_key, __u32, ACL_ENTRIES_MAX);
 
 // Returns the value of the peer's longest prefix; 0: the ACL does not allow a new flow with it.

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // Backends on a bridge. A bridge passes frames from port to port, and the programs at the bridge's own interface
-// (host.bpf.c) see only those that are addressed to it. These programs lift the other frames that concern a VIP up to
+// (host.bpf.c) see only those that are addressed to it. These programs redirect other frames that concern a VIP up to
 // that interface, before the bridge and its firewall (br_netfilter) see them.
 //
-//   ananta_port     each port, ingress   answer to a neighbour that called a VIP             -> bridge's ingress
-//                                        answer from a floating VIP                          -> bridge's ingress
-//                                        if the bridge is the uplink, also: answer to any client, new flow with
+//   ananta_port     each port, ingress   reply to a neighbour that connected to a VIP        -> bridge's ingress
+//                                        reply from a floating VIP                           -> bridge's ingress
+//                                        if the bridge is the uplink, also: reply to any client, new flow with
 //                                        outbound NAT, tunnel packet for a backend           -> bridge's ingress
 //   ananta_noting   bridge, egress       records the connections whose packets the agent delivers
 //
-// All other frames pass unchanged, except stray resets (W3).
+// All other frames pass unchanged, except stray resets (W3 in host-reply-paths.h).
 #include "host-reply-paths.h"
 
 struct bridge {
@@ -54,7 +54,7 @@ static __always_inline bool is_addressed_to(struct __sk_buff *skb, const struct 
 
 enum route_of_frame { BY_PORTS, BRIDGED, DROPPED, UP_FROM_WIRE, UP_FROM_BACKEND };
 
-// Decides by the IP header if that is enough.
+// Classifies a frame by its IP header. Returns BY_PORTS if that is not enough.
 static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *skb, const struct bridge *bridge) {
   struct ip ip;
   bool is_ipv6 = skb->protocol == bpf_htons(ETH_P_IPV6);
@@ -65,7 +65,7 @@ static __noinline enum route_of_frame classify_by_addresses(struct __sk_buff *sk
     return is_of_tunnel && has_flag(&ip.destination, LOCATOR) ? UP_FROM_WIRE : BY_PORTS;
   }
   if (!is_addressed_to(skb, bridge) || has_flag(&ip.source, FLOATING)) return BY_PORTS;
-  // The bridge itself passes the frame up. With br_netfilter it would join fragments to a packet that is too long.
+  // The bridge passes this frame up by itself. But br_netfilter would reassemble fragments into an oversized packet.
   if (ip.is_whole && ip.protocol != IPPROTO_FRAGMENT) return BRIDGED;
   return has_flag(&ip.source, BACKEND) && !has_flag(&ip.destination, GATEWAY) ? UP_FROM_BACKEND : BRIDGED;
 }

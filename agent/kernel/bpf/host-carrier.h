@@ -8,8 +8,7 @@
 #pragma once
 #include "connections.h"
 
-// Translates both ends of a packet without outer headers. Returns 0 if successful, and `meta.key` has the new ones
-// then.
+// Translates both addresses and ports of a decapsulated packet, and updates `meta->key`. Returns 0 if successful.
 static __always_inline int translate_both(struct __sk_buff *skb, struct packet_meta *meta, bool is_reply,
                                           __u64 ipv6_flag) {
   struct flow_key *key = &meta->key;
@@ -20,7 +19,7 @@ static __always_inline int translate_both(struct __sk_buff *skb, struct packet_m
   if (meta->record) *(is_reply ? &meta->ports.destination : &meta->ports.source) = flow->interface;
   __u32 old_ports = key->source_port | (__u32)key->destination_port << 16;
   __u32 ports = meta->ports.source | (__u32)meta->ports.destination << 16;
-  // Both pairs of addresses are contiguous, and their order does not change the sum. Nor does the prefix of IPv4.
+  // `key` and `flow` both begin with two addresses. Neither their order nor the ::ffff prefix changes the difference.
   __s64 change = bpf_csum_diff((void *)key, 2 * sizeof key->source, (void *)flow, 2 * sizeof flow->address, 0);
   key->source = is_reply ? flow->address : flow->other_end;
   key->destination = is_reply ? flow->other_end : flow->address;
@@ -42,6 +41,6 @@ static __noinline int carry(struct __sk_buff *skb, struct packet_meta *meta, boo
   if (!RELOAD(meta, flow) || translate_both(skb, meta, is_reply, ipv6_flag) || (meta->mss_max && clamp_mss(skb, meta)))
     return lose(NOT_REWRITTEN);
   if (meta->is_congested) bpf_skb_ecn_set_ce(skb);
-  skb->mark = HANDLED; // `ananta_leaving` would take the packet for one of the server itself
+  skb->mark = HANDLED; // else `ananta_leaving` would treat the packet as the server's own
   return send_by(skb, hop_at(choose_hop(&meta->key, &meta->key.source)), meta);
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // The endpoints to which the kernel begins flows (`agent/dataplane/flows/kernel-endpoints.ts`). An endpoint is a port
-// of a VIP at one backend, or a *part* of a range of ports. The agent cuts all ranges of a host at the same ports, so
-// one array leads from a port to the first one of its part, which is in the key.
+// of a VIP at one backend, or a *part* of a port range. The agent splits all ranges of a host at the same ports, so one
+// array maps any port to the first port of its part. Map keys contain that first port.
 #pragma once
 #include "host-maglev.h"
 #include "host-floods.h"
@@ -12,11 +12,11 @@
 #define KEPT_SYNS 1024       // a power of two
 #define SOURCE_ADDRESSES 256 // likewise
 
-// `in`, `out`: translation of packets to the backend and from it; port 0: it stays. `at`: as in the key. `own`: the
-// backend's address, also with floating IP. `from`: index of the interface that the backend sends by. `mss`: longest
-// segment that fits the tunnel. `stats`: place in `endpoint_stats`. `cookie`: names the DIP in the log
-// (`lib/dataplane/kernel-ports.ts`). `seats`: place in `served.seats` plus 1; 0: the member has no limit.
-// `first_source`, `source_count`: its part of `served.sources`, if this server carries the backend's flows.
+// `in`, `out`: translation of packets to and from the backend; port 0: unchanged. `at`: as in `endpoint_key`. `own`:
+// the backend's own address, even with floating IP. `from`: index of the interface that the backend sends by. `mss`:
+// longest segment that fits the tunnel. `stats`: index in `endpoint_stats`. `cookie`: identifies the DIP in the log
+// (`lib/dataplane/kernel-ports.ts`). `seats`: index in `served.seats` plus 1; 0: the member has no connection limit.
+// `first_source`, `source_count`: its slice of `served.sources`, if this server carries the backend's flows.
 // `lib/dataplane/offloaded-flow.ts` explains the flags.
 struct endpoint {
   struct flow in, out;
@@ -26,13 +26,13 @@ struct endpoint {
   bool redispatches, is_fenced, shares_port, shares_vip;
 };
 
-// Connections of a member with `maxConnections`. The kernel counts those that it begins, and their ends. With each tick
-// the agent sets `allowed`, the limit for their difference, from its own count. All wrap around.
+// Enforces a member's `maxConnections`. The kernel counts the connections that it begins (`taken`) and their ends
+// (`freed`). Each tick, the agent sets `allowed`, the limit for `taken - freed`, from its own count. All wrap around.
 struct seats {
   __u32 taken, freed, allowed;
 };
 
-// The headers of a recent SYN, and the tunnel by which it came (host-returns.h). The options are filled with zeros.
+// The headers of a recent SYN, and the tunnel by which it came (host-returns.h). The options are padded with zeros.
 struct kept_syn {
   struct address mux, locator, client;
   __u32 ip[10];
@@ -49,10 +49,10 @@ struct port_run {
   __u32 first, count;
 };
 
-// `ports`: how endpoints use each port of some backend. `part_of`: for each port of a VIP, the first one of its part;
-// 0: no range has it. Both are in network order. `is_open`: false while the agent changes the endpoints. `stands_in`:
-// the kernel answers MUXes for a stalled or missing agent. `syns` is a ring, and `syn_count` wraps around.
-// `carrier_ports`: all ports of `sources` (host-sources.h). `flow_ports`: those that are not for health checks.
+// `ports`: how endpoints use each backend port. `part_of`: for each VIP port, the first port of its part; 0: it is in
+// no range. Both use network order. `is_open`: false while the agent changes the endpoints. `stands_in`: the kernel
+// answers host probes for a stalled or missing agent. `syns` is a ring, and `syn_count` wraps around. `carrier_ports`:
+// all ports of `sources` (host-sources.h). `flow_ports`: those that are not for health checks.
 struct served {
   enum port_use ports[65536];
   __u16 part_of[65536];
@@ -63,11 +63,11 @@ struct served {
   struct address sources[SOURCE_ADDRESSES];
 };
 
-// Older agents take over maps with the names `endpoints` and `connections`, and expect other layouts.
+// Do not name a map `endpoints` or `connections` here: older agents would take it over, and expect another layout.
 HASH_MAP(vip_endpoints, struct endpoint_key, struct endpoint, ENDPOINTS_MAX);
 SHARED_ARRAY(served_ports, struct served, 1);
 
-// Makes the key that under which the maps have its port.
+// If the key's port is in a range, replaces it with the first port of its part, as the maps' keys have it.
 static __always_inline void use_first_port(const struct served *served, struct endpoint_key *key) {
   __u16 first = served->part_of[key->port];
   if (first) key->port = first;
@@ -81,15 +81,15 @@ static __always_inline bool is_allowed(const struct endpoint *endpoint, const st
   return passes(endpoint->vip_acl, client) && passes(endpoint->backend_acl, client);
 }
 
-// Returns 0 if the member has no limit, or if the kernel has no room to count its connections.
+// Returns the member's connection counters; 0: it has no limit, or its index is beyond LIMITED_MEMBERS.
 static __always_inline struct seats *seats_of(const struct endpoint *endpoint) {
   struct served *served = only_value(&served_ports);
   __u64 index = endpoint->seats - 1;
-  asm volatile("" : "+r"(index)); // else clang may test a copy
+  asm volatile("" : "+r"(index)); // else clang may bounds-check a copy, which the verifier rejects
   return served && index < LIMITED_MEMBERS ? &served->seats[index] : 0;
 }
 
-// Returns false if the member may be full.
+// Counts a new connection. Returns false, and counts nothing, if the member may have reached `maxConnections`.
 static __always_inline bool take_seat(const struct endpoint *endpoint) {
   struct seats *seats = seats_of(endpoint);
   if (!seats) return false;

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Limits on the work that the packets to one endpoint make for the agent. Each endpoint has its own, so that a flood at
-// one does not affect others.
+// Rate limits on the work that packets cause for the agent. Each endpoint has its own limits, so that a flood at one
+// endpoint does not affect others.
 //
-//   openings    new flows that are logged. A completed handshake returns its token, so only floods and single
+//   handshakes  new flows that are logged. A completed handshake returns its token, so only floods and single
 //               datagrams reach this limit. Further flows are served without the log, as the pipeline serves flows for
 //               which its table has no room.
 //   untracked   flows without any state here whose packets go to the agent: segments of connections that have moved,
 //               and clients that a security group denies. Packets of further flows are dropped.
 //
-// A third limit is for the SYNs that go back to a MUX (host-returns.h), so that a flood is not multiplied.
+// A third limit is for the SYNs that go back to a MUX (host-returns.h), so that a flood is not amplified.
 #pragma once
 #include "host.h"
 
 #define ENDPOINTS_MAX 16384
 
-// Rates are flows in 2^20 ns. At this one, a flood of SYNs takes half of the agent's room for half-open connections.
+// Rates are flows per 2^20 ns. At HANDSHAKES_RATE, a SYN flood uses half of the agent's quota of half-open connections.
 #define HANDSHAKES_RATE 1
-#define HANDSHAKES_BURST 4096 // with their answers, half of the log
+#define HANDSHAKES_BURST 4096 // these SYNs and their replies fill half of the log
 #define UNTRACKED_RATE 4
 #define UNTRACKED_BURST 1024 // a quarter of the agent's queue
 #define RETURNS_RATE 10
@@ -39,7 +39,7 @@ SHARED_ARRAY(endpoint_stats, struct endpoint_stats, ENDPOINTS_MAX);
 static __always_inline bool take_token(__u32 *due, __u32 now, __u32 burst) {
   __u32 taken = *due - now;
   if (taken > 2 * burst)
-    *due = now; // that time has passed
+    *due = now; // `due` is in the past: the bucket is full
   else if (taken >= burst)
     return false;
   __sync_fetch_and_add(due, 1);

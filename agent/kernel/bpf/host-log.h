@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The log by which the kernel reports packets that it has translated: those of flows that are not known yet, and the
-// FINs and resets of known ones. The agent reads it every 20 ms, and before it does anything else.
+// The log in which the kernel reports translated packets: those of flows that are not offloaded yet, and the FINs and
+// resets of offloaded flows. The agent reads it every 20 ms, and before it does anything else.
 //
 // No packet waits for room in the log. The fuller it is, the less the agent learns:
 //
-//   half full   new flows are only counted, and the agent finds the open connections among them later
-//   full        of the other flows, only the latest packet of each kind is kept, in `log_overflow`
-//   that, too   the ends of offloaded flows are marked in their records
+//   log half full      new flows are only counted, and the agent finds the open connections among them later
+//   log full           `log_overflow` keeps only the latest packet of each kind for each other flow
+//   overflow full too  the FINs and resets of offloaded flows are marked in their records
 //
-// Only in the last case can the agent miss an end: of a pending flow, or by a reset that may be forged.
+// Only in the last case can the agent miss a close: that of a pending flow, or a reset that may be forged.
 #pragma once
 #include "host-routes.h"
 #include "host-summaries.h"
@@ -18,15 +18,15 @@
 #define LOG_FOR_OPEN_FLOWS (LOG_SIZE - 1024) // the rest is for packets that other processors are writing
 #define LOOK_SEEN 1000                       // longer than the pauses of an idle agent, in units of 2^20 ns
 
-// Value of `logged.interface` that is no index of an interface, like `FROM_WIRE`.
+// A special value of `logged.interface`, like `FROM_WIRE`.
 #define FROM_SERVER 0xffffffff // this server itself has sent the packet
 
-// `epoch`: only older programs use it. `read`: number of packets that the agent has read. `alive`: the agent has
-// decided on the flows of all packets until this time.
+// `epoch`: only older programs use it. `read`: number of packets that the agent has read. `alive`: time (`seen_now`) up
+// to which the agent has processed all logged packets.
 struct log_state {
   __u32 epoch, written, read, alive;
 };
-// `number` is set last: the packet's number, starting with 1. `seen`: as in `struct record`.
+// A log record. `number`: its position in the log, from 1; written last. `seen`: as in `struct record`.
 struct logged {
   __u32 number, interface, length, seen;
   __u8 head[HEAD_BYTES];
@@ -36,13 +36,13 @@ struct overflow_key {
   struct flow_key flow;
   __u32 kind;
 };
-// `packet.number` orders these among themselves.
+// A value of `log_overflow`. `packet.number` orders these values among themselves, and is no position in the log.
 struct overflowed {
   struct logged packet;
   __u32 cookie;
 };
-// `written`: number of packets that were written to `log_overflow`. `unlogged`: number of connections whose handshake
-// has ended without the log. `claimed`: so many of them the agent has looked for in `pending_flows`. All wrap around.
+// `written`: number of packets written to `log_overflow`. `unlogged`: number of connections that completed their
+// handshake unlogged. `claimed`: how many of those the agent has searched for in `pending_flows`. All wrap around.
 struct overflow_state {
   __u32 written, unlogged, claimed;
 };
@@ -59,7 +59,7 @@ SHARED_ARRAY(overflow_state, struct overflow_state, 1);
 static __always_inline __u32 unread_packets(const struct log_state *state) { return state->written - state->read; }
 
 static __always_inline bool is_agent_late(const struct log_state *state, __u32 now) {
-  return now + LOOK_SEEN - state->alive > 2 * LOOK_SEEN; // it may have looked just after `now`
+  return now + LOOK_SEEN - state->alive > 2 * LOOK_SEEN; // `alive` may be slightly later than `now`
 }
 
 // Fills a record, except for its number.
@@ -68,7 +68,7 @@ static __always_inline void copy_head(struct __sk_buff *skb, __u32 interface, st
   logged->interface = interface;
   logged->length = bytes;
   logged->seen = seen_now();
-  // clang may test a copy of the length. Older verifiers follow only copies of 64 bits, which the barrier enforces.
+  // clang may bounds-check a copy of the length. Older verifiers track only 64-bit copies, which the barrier enforces.
   __u64 copied = bytes;
   asm volatile("" : "+r"(copied));
   if (copied > HEAD_BYTES) copied = HEAD_BYTES;
@@ -89,11 +89,11 @@ static __always_inline void append_to_log(struct __sk_buff *skb, const struct pa
 static __always_inline void mark_lost_end(const struct packet_meta *meta, struct record *record, bool from_backend) {
   if (!(meta->tcp_flags & TCP_RST))
     __sync_fetch_and_or(&record->saved[COOKIE_INDEX], from_backend ? LOST_END_OF_BACKEND : LOST_END_OF_REMOTE);
-  else if (from_backend || meta->sequence == record->acknowledged[1]) // else it may be forged
+  else if (from_backend || meta->sequence == record->acknowledged[1]) // other resets may be forged
     __sync_fetch_and_or(&record->saved[COOKIE_INDEX], LOST_ENDS);
 }
 
-// Replaces the flow's last packet of the same kind.
+// Stores the packet in `log_overflow`, where it replaces the flow's previous packet with the same SYN, FIN and RST.
 static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface) {
   struct overflow_scratch *scratch = room_for(FOR_OVERFLOW);
   struct overflow_state *state = only_value(&overflow_state);
@@ -110,7 +110,7 @@ static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct packe
   return 0;
 }
 
-// Reports a packet that the kernel translates to the agent, before it is changed. `interface`: as in the log.
+// Counts a packet or logs it for the agent. Call it before the translation. `interface`: as in `struct logged`.
 static __always_inline void report(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface) {
   bool from_backend = interface != FROM_WIRE;
   if (meta->record && !is_closing(meta->tcp_flags)) {
@@ -124,6 +124,6 @@ static __always_inline void report(struct __sk_buff *skb, const struct packet_me
     append_to_log(skb, meta, interface, state);
     return;
   }
-  if (meta->tcp_state) meta->tcp_state->progress = IRREGULAR; // its last summary must not skip this packet
+  if (meta->tcp_state) meta->tcp_state->progress = IRREGULAR; // so that no summary continues past this packet
   keep_in_overflow(skb, meta, interface);
 }

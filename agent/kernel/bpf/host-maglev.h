@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The choice among backends that share a locator and a port of a VIP. As in `agent/dataplane/dip-choice.ts`, a new
-// flow belongs to the owner of its Maglev slot, unless its SYN or datagram names another. The agent gets the flow if
-// that is no backend of this locator.
+// Selects among backends that share a locator and a VIP port. As in `agent/dataplane/dip-choice.ts`, a new flow goes to
+// the owner of its Maglev slot, unless the backend tag of its SYN or datagram names another backend. The agent gets the
+// flow if the selected backend is not at this locator.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "host.h"
@@ -11,8 +11,8 @@
 #define PAGE_SLOTS 1024
 #define OWNER_PAGES 2048 // 128 tables of the default size
 
-// `at`: locator of the backend. Where the kernel chooses among several, the backend's number is in the last word
-// instead. The port is in network order.
+// `at`: the backend's locator. If several backends share the locator and port, `at` has the backend's number in its
+// last word instead. `port` is in network order.
 struct endpoint_key {
   struct address at, vip;
   __u16 port, protocol;
@@ -21,15 +21,15 @@ struct endpoint_key {
 struct maglev_params {
   __u32 hash_key[2], distribution, first, size, reads_tags;
 };
-// Number of each slot's backend; 0: it is not here.
+// The number of the backend that owns each Maglev slot; 0: the owner is not at this locator.
 struct owner_page {
   __u16 backends[PAGE_SLOTS];
 };
 
-// The key has the locator.
+// In the keys of this map, `at` is always the locator.
 HASH_MAP(maglev_params, struct endpoint_key, struct maglev_params, MAGLEV_PARAMS_MAX);
 SHARED_ON_DEMAND(slot_owners, 1, struct owner_page, OWNER_PAGES);
-// Number of each backend that the backend tag on a SYN can name, by its tag.
+// Maps a backend tag to the backend's number.
 HASH_MAP(tagged, __u32, __u32, 1024);
 
 static __always_inline void hash_address(struct sip *sip, const struct address *address, bool is_ipv6) {

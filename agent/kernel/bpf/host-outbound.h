@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // New flows of a backend to the outside. The kernel decides as the pipeline does (`from-backend.ts`, `outbound.ts`),
-// and takes a SNAT port in the SNAT table (host-snat.h).
+// and allocates a SNAT port in the SNAT table (host-snat.h).
 //
-//   first packet -> caller? -> security groups -> VIP for the destination -> a port -> VIP:port -> router
-//                                                                                  '-> log -> agent
+//   first packet -> SNAT policy? -> security groups -> VIP for the destination -> a port -> VIP:port -> router
+//                                                                                       '-> log -> agent
 //
-// Replies find their session by its place, and the backend's packets by a hint in `pending_flows`. The agent gets the
-// first packets that the kernel cannot or may not send.
+// A reply finds its session by an index computed from its addresses and ports. A backend's packet finds it by a *hint*,
+// an entry in `pending_flows`. The agent gets the first packets that the kernel cannot or may not send.
 #pragma once
 #include "connections.h"
 #include "host-snat.h"
@@ -18,7 +18,7 @@
 #define GROUP_VIPS 16
 #define NO_SET 0xffff
 
-// Numbers of random tries for a free port, and for one whose flow is over.
+// Numbers of random tries that accept only a free port, and of further tries that may reuse the port of an ended flow.
 #define FREE_TRIES 8
 #define REUSE_TRIES 32
 
@@ -31,12 +31,12 @@ struct snat_policy_key {
 struct port_class {
   __u32 first_port, acl;
 };
-// VIPs with equal destinations. `acl` ranks a remote by the length of its prefix. `sets`: by the remote's hash.
+// VIPs that serve the same destinations. `acl` ranks a remote by prefix length. A hash of the remote indexes `sets`.
 struct vip_group {
   __u32 acl, count;
   __u16 sets[GROUP_VIPS];
 };
-// A backend that has outbound NAT. `outside`: ACL of the addresses that need it.
+// The outbound NAT policy of a backend for one protocol. `outside`: ACL of the destinations that need SNAT.
 struct snat_policy {
   __u32 outside, remote_port_max, class_count, group_count;
   struct port_class classes[PORT_CLASSES];
@@ -46,8 +46,8 @@ struct snat_policy {
 HASH_MAP(snat_policies, struct snat_policy_key, struct snat_policy, SNAT_POLICIES_MAX);
 PREFIX_MAP(snat_acls, struct acl_key, __u32, ACL_ENTRIES_MAX);
 
-// The packet at hand. `first_index`: see host-snat.h. `last_port`: the VIP's port that its backend's port had, or 0.
-// `index`, `word`: of its session.
+// Per-CPU state for the current packet. `first_index`: see host-snat.h. `last_port`: the SNAT port of the previous
+// connection from the same backend port, or 0. `index`, `word`: the session's index and state word.
 struct snat_scratch {
   struct flow_key key;
   struct flow flow;
@@ -103,13 +103,13 @@ __noinline __u32 choose_set(int is_ipv6) {
 
 // ---- the choice of a port ----
 
-// True if the SYN may follow the closed connection. `is_same`: both have the same port of the backend.
+// True if a remote in TIME-WAIT after `closed` accepts the SYN (RFC 6191). `is_same`: both use the same backend port.
 static __always_inline bool is_newer(const struct session_packet *syn, const struct tcp_numbers *closed, bool is_same) {
   __s32 later = syn->timestamp && closed->timestamp ? syn->timestamp - closed->timestamp : 0;
   return (is_same && later > 0) || (later >= 0 && (__s32)(syn->sequence - closed->sequence) > 0);
 }
 
-// True if the offer of a session that is over holds for the first packet in the scratch memory.
+// True if the first packet in the scratch memory may reuse the port of an ended session, by that session's FOR_ flags.
 static __always_inline bool meets_offer(const struct snat_session *session, __u32 word, __u32 port,
                                         const struct snat_scratch *scratch, __u32 now) {
   const struct flow_key *key = &scratch->key;
@@ -119,11 +119,11 @@ static __always_inline bool meets_offer(const struct snat_session *session, __u3
   bool is_same_port = session->backend_port == bpf_ntohs(key->source_port);
   if (is_same_port && word & FOR_SAME) return true;
   if ((__s32)(now - session->seen) < 0) return false;
-  if (word & FOR_ANY) return !is_same_port; // else it has reset its own attempt, or needs another range
+  if (word & FOR_ANY) return !is_same_port; // the same port has reset its own attempt, or needs another range
   return word & FOR_NEWER && is_newer(&scratch->packet, &session->backend, is_same_port);
 }
 
-// Begins the session in the scratch memory on this port. Returns its word; 0: it may not have the port.
+// Tries to begin the session in the scratch memory on this SNAT port. Returns its state word; 0: the port is not free.
 __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u32 now) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   void *array = only_value(&snat_table);
@@ -161,8 +161,8 @@ __noinline __u32 take_port(__u32 port, int may_be_free, int may_be_offered, __u3
   return word;
 }
 
-// Takes a port for the session in the scratch memory: its last one, else a free one, else one whose flow is over. The
-// search is that of `port-search.ts`. Returns the session's word; 0: it has found none.
+// Allocates a port for the session in the scratch memory: `last_port`, else a free one, else that of an ended flow, as
+// `port-search.ts` does. Returns the session's state word; 0: no port was found.
 static __always_inline __u32 search_port(struct snat_table *table, struct snat_scratch *scratch) {
   __u32 now = seen_now();
   __u32 word = scratch->last_port ? take_port(scratch->last_port, false, true, now) : 0;
@@ -177,8 +177,8 @@ static __always_inline __u32 search_port(struct snat_table *table, struct snat_s
   return word;
 }
 
-// Begins the session in the scratch memory, and returns its word or 0. Its hint has its place, or shows a copy of the
-// packet that the agent has got the first one.
+// Begins the session in the scratch memory, and returns its state word or 0. Writes a hint with the session's index. If
+// no port is found, the hint is TAKEN, so that retransmissions follow the first packet to the agent.
 __noinline __u32 begin_session(void) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct pending_flow *hint = room_for(FOR_PENDING_FLOW);
@@ -207,7 +207,7 @@ static __always_inline bool is_of_agent(const struct packet_meta *meta, const st
   if (hint && hint->stage == TAKEN && hint->first_end == end_of(meta) &&
       (is_of_tcp(meta) || (__s32)(state->alive - hint->begun) <= PENDING_SEEN))
     return true;
-  // A late agent has not read the end of a known connection with these ports.
+  // If the agent is late, an offloaded flow with these ports has probably ended unnoticed, so it is invalidated.
   struct record *record = record_of(find_flow(&meta->key));
   if (!record) return false;
   if (!is_agent_late(state, seen_now())) return true;
@@ -240,7 +240,7 @@ static __always_inline bool is_of_backend(const struct packet_meta *meta, const 
          is_same(&set->in.address, &key->source) && set->from == key->at.word[3];
 }
 
-// Decides by the session that the backend's port has had last. BEGINS: it has none, or one that is over.
+// Decides by the last session of this five-tuple, which `hint` names. BEGINS: there is none, or it has ended.
 static __always_inline enum snat_step step_by_hint(const struct packet_meta *meta, struct snat_table *table,
                                                    struct snat_scratch *scratch, const struct pending_flow *hint) {
   scratch->last_port = 0;
@@ -251,21 +251,21 @@ static __always_inline enum snat_step step_by_hint(const struct packet_meta *met
   if ((word & SESSION_STATE) < SESSION_OPEN || !is_of_backend(meta, session, set)) return BEGINS;
   bool is_over = (word & SESSION_STATE) == SESSION_OVER;
   if (!is_of_tcp(meta)) {
-    // The agent would not learn of a further query of a session without the log.
+    // Only a logged session may reopen: the agent would not learn of a further DNS query of an unlogged one.
     bool may_reopen = is_translated(session, word) && word & SESSION_LOGGED && is_usable(set, session->vip_port);
     return !is_over || (may_reopen && has_lease(table)) ? CONTINUES : BEGINS;
   }
   if (!starts_tcp_flow(meta->tcp_flags)) return is_translated(session, word) ? CONTINUES : NO_SESSION;
   scratch->last_port = session->vip_port;
   if (is_over) return BEGINS;
-  return session->backend.sequence == end_of(meta) ? CONTINUES : NO_SESSION; // else the connection may be open
+  return session->backend.sequence == end_of(meta) ? CONTINUES : NO_SESSION; // a new ISN, but it may still be open
 }
 
 static __noinline enum snat_step step_of_backend(struct __sk_buff *skb, const struct packet_meta *meta) {
   struct snat_table *table = table_in_use();
   struct served *served = only_value(&served_ports);
   struct snat_scratch *scratch = room_for(FOR_SNAT);
-  // What comes from the port of an endpoint may be an answer. A range may include the ports of the backend's clients.
+  // A packet from an endpoint's single port may be a reply. A port range may include the backend's ephemeral ports.
   if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_SESSION;
   struct pending_flow *hint = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_SESSION;
@@ -274,7 +274,7 @@ static __noinline enum snat_step step_of_backend(struct __sk_buff *skb, const st
   if (step == CONTINUES) return step;
   if (is_of_tcp(meta) && !starts_tcp_flow(meta->tcp_flags)) return NO_SESSION;
   if (step == BEGINS && may_begin_session(meta, table, scratch, hint)) return BEGINS;
-  if (hint && hint->stage == WITH_SNAT) hint->stage = WITH_AGENT; // which may give the flow another port
+  if (hint && hint->stage == WITH_SNAT) hint->stage = WITH_AGENT; // the agent may give the flow another port
   return NO_SESSION;
 }
 
@@ -296,14 +296,14 @@ static __noinline enum snat_step step_of_remote(struct __sk_buff *skb, const str
   return is_its && is_usual(skb, meta) && read_session_packet(skb, meta, false, scratch) ? CONTINUES : NO_SESSION;
 }
 
-// Updates the session in the scratch memory with its packet. Returns its word; 0: it has lost its place.
+// Applies the packet in the scratch memory to its session. Returns the new state word; 0: the session is gone.
 __noinline __u32 continue_session(void) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct snat_table *table = scratch ? table_in_use() : 0;
   return table ? follow_session(session_at(table, scratch->index), scratch->word, &scratch->packet) : 0;
 }
 
-// Sets the translation of the packet in the scratch memory. `word`: of its session, after this packet.
+// Sets the translation of the packet in the scratch memory. `word`: the session's state word after this packet.
 static __noinline enum verdict translate_session(struct __sk_buff *skb, struct packet_meta *meta, __u32 word,
                                                  bool is_first) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
@@ -325,8 +325,8 @@ static __noinline enum verdict translate_session(struct __sk_buff *skb, struct p
   return translate_by(meta, &scratch->flow, ports_by(meta, side, port), set->mss);
 }
 
-// Returns KNOWN if the packet belongs to a session. The verifier examines functions that are not static only once, and
-// they get their arguments in the scratch memory.
+// Returns FOR_KERNEL if the packet begins or continues a SNAT session. The steps that are global functions are verified
+// only once, and get their arguments in the scratch memory.
 static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enum side side, struct packet_meta *meta) {
   enum snat_step step = side == WIRE ? step_of_remote(skb, meta) : step_of_backend(skb, meta);
   if (step == NO_SESSION) return FOR_AGENT;
@@ -334,8 +334,8 @@ static __always_inline enum verdict classify_outbound(struct __sk_buff *skb, enu
   return word ? translate_session(skb, meta, word, step == BEGINS) : FOR_AGENT;
 }
 
-// Decides who handles a packet, and sets `meta`: by its offloaded flow, else by a pending flow or a session, which it
-// may begin.
+// Decides who handles a packet, and sets `meta`. Looks for an offloaded flow, then for a pending flow or a SNAT
+// session, and may begin one of the last two.
 static __always_inline enum verdict classify_all(struct __sk_buff *skb, enum side side, __u32 from,
                                                  struct packet_meta *meta) {
   enum verdict verdict = classify(skb, side, from, meta);

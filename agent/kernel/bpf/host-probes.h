@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The kernel answers the probes of MUXes (lib/dataplane/host-probe.ts) when the agent does not, and says how late that
-// is. MUXes then prefer other hosts, and use this one when none is left.
+// The kernel answers the host probes of MUXes (lib/dataplane/host-probe.ts) when the agent does not, and reports how
+// late the agent is. MUXes then prefer other hosts, and use this one only when no other is left.
 //
-//   probe -> agent -> answer -> tap device -> the agent's mark is noted
+//   probe -> agent -> answer -> tap device -> the answer's `agent_mark` is saved
 //   probe, while an earlier one has waited for `LATE_SEEN` -> a copy to the agent, and an answer with that mark
 //
-// Once the agent is stalled or missing, the kernel falls silent instead if it can serve no endpoint, and towards a
-// MUX that would not read the lateness.
+// If the agent is stalled or missing, the kernel answers only if it can serve some endpoint by itself, and only to
+// MUXes that read the lateness (READS_LATENESS).
 #pragma once
 #include "connections.h"
 
@@ -28,8 +28,8 @@ struct probe {
 };
 #define PROBE_FRAME_BYTES_MAX (ETH_HLEN + 4 * OUTER_WORDS_MAX + sizeof(struct iphdr) + sizeof(struct probe))
 
-// `waiting_since`: time of the oldest probe since the agent's last answer; 0: there is none. The next agent takes
-// them over, so that the kernel goes on answering while that starts.
+// `waiting_since`: time of the oldest probe since the agent's last answer; 0: there is none. A restarted agent reuses
+// this map, so that the kernel keeps answering while the agent starts.
 struct answers {
   __u32 waiting_since, agent_mark[2];
   bool has_answered;
@@ -48,7 +48,7 @@ static __always_inline bool read_probe(struct __sk_buff *skb, __u32 outer_bytes,
   return probe->magic == bpf_htonl(HOST_PROBE_MAGIC) && probe->kind == bpf_htonl(kind);
 }
 
-// Notes a tunnel packet from the tap device if it is an answer.
+// If a tunnel packet from the agent answers a host probe, saves its `agent_mark` and clears `waiting_since`.
 static inline __noinline int track_answer(struct __sk_buff *skb, __u32 outer_bytes) {
   struct probe answer;
   struct answers *last = last_answers();
@@ -78,15 +78,15 @@ static __always_inline bool may_stand_in(const struct probe *probe) {
   return served && served->stands_in && probe->agent_mark[0] & bpf_htonl(READS_LATENESS);
 }
 
-// Notes that a probe goes to the agent, and returns the time for which the oldest one has waited.
+// Records that a probe goes to the agent. Returns how long the oldest unanswered probe has waited, in 2^20 ns.
 static __always_inline __u32 track_probe(struct answers *last) {
-  __u32 since = RELOAD(last, waiting_since); // before the clock, so that it is never ahead of that
+  __u32 since = RELOAD(last, waiting_since); // read before the clock, so that it is never later than `now`
   __u32 now = seen_now();
   if (!since) last->waiting_since = now;
   return since ? now - since : 0;
 }
 
-#define SEND_ANSWER 64 // no action of tc
+#define SEND_ANSWER 64 // differs from every tc action
 
 // Passes a datagram of a MUX to the agent, and returns the action. `SEND_ANSWER`: the agent has got a copy, and the
 // packet is now the kernel's answer.

@@ -4,8 +4,8 @@
 //
 // (C1) A packet of a backend belongs to a carried flow only if `flows` or `pending_flows` has its key. All others go to
 //      the server's network stack.
-// (C2) Sources have ports that Linux gives to no socket by itself. A program may still bind one, and NAT may choose
-//      one. Such a flow of the server is noted as `TAKEN`, or dropped while a carried flow has the same ports.
+// (C2) Linux never assigns the source ports of carried flows automatically, but a program may bind one, and NAT may
+//      choose one. Such a flow of the server is recorded as `TAKEN`, or dropped while a carried flow has its ports.
 #pragma once
 #include "host-carrier.h"
 #include "host-reply-paths.h"
@@ -22,7 +22,7 @@ static __always_inline bool is_carried_key(const struct flow_key *key) {
   return (pending && pending->stage != TAKEN) || find_flow(key);
 }
 
-// Keeps the ports of a connection that the agent knows for its last segments, and for the choice of sources (S3).
+// Keeps a closed connection in `pending_flows`, for its last segments and to avoid its TIME-WAIT (S3, host-sources.h).
 static __always_inline void track_carried_end(const struct packet_meta *meta) {
   track_late_end(&meta->key);
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
@@ -37,7 +37,7 @@ static __always_inline void track_carried_end(const struct packet_meta *meta) {
   pending->tcp_state.next[0] = meta->acknowledged;
 }
 
-// Returns the action for a backend's whole packet; `TC_ACT_UNSPEC`: it is for the server itself.
+// Returns the action for an unfragmented packet from an agentless backend; `TC_ACT_UNSPEC`: it is for the server.
 static __noinline int take_reply(struct __sk_buff *skb, __u64 ipv6_flag) {
   struct packet_meta meta;
   enum verdict verdict = classify(skb, CABLE, CARRIER_LINK, &meta);
@@ -65,13 +65,13 @@ static __noinline bool is_carried_part(struct __sk_buff *skb, const struct packe
   if (packet->is_fragment && is_ours)
     bpf_map_update_elem(&fragments, &fragment, &is_ours, BPF_ANY);
   else if (packet->is_fragment)
-    bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same number
+    bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same fragment id
   return is_ours;
 }
 
-#define MAY_BE_REPLY 64 // no action of tc: `take_reply` decides
+#define MAY_BE_REPLY 64 // differs from every tc action: `take_reply` must decide
 
-// Returns the action for a packet that arrives at a NIC; `TC_ACT_UNSPEC`: it is of no carried flow.
+// Returns the action for a packet that arrives at a NIC; `TC_ACT_UNSPEC`: it belongs to no carried flow.
 static __always_inline int take_carried(struct __sk_buff *skb, const struct packet *packet) {
   bool is_error = is_icmp_error(packet);
   if (skb->vlan_present || packet->is_syn || !(is_error || has_flag(&packet->source, CARRIED))) return TC_ACT_UNSPEC;
@@ -79,7 +79,7 @@ static __always_inline int take_carried(struct __sk_buff *skb, const struct pack
   return is_carried_part(skb, packet) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_UNSPEC;
 }
 
-// Notes a packet that the server sends or forwards (C2). Returns false if it must be dropped.
+// Reserves the ports of a flow that the server itself sends or forwards (C2). Returns false to drop the packet.
 static __noinline bool track_own_flow(const struct packet *packet) {
   struct served *served = only_value(&served_ports);
   if (!served || !has_ports(packet)) return true;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Backends that also have a way past the agent: the server itself and routed backends (local.bpf.c), and backends on
-// a bridge (host-bridge.bpf.c). Their answers must leave the way that the question came, so `connections` records which
-// connections have a VIP. All other packets are the backend's own traffic.
+// Some backends are also reachable without the agent: the server itself, routed backends (local.bpf.c), and backends on
+// a bridge (host-bridge.bpf.c). Their replies must use the path of the request, so `connections` records which
+// connections go through a VIP. All other packets are the backend's own traffic.
 //
 // A client may use one port for the VIP and for the DIP, and both connections then look the same to the backend.
-// (W1) A TCP connection changes its way only when the backend answers a SYN that came the other way. A backend does
-//      not do that while the first connection is open.
-// (W2) Datagrams and pings are answered the way that the latest one came.
-// (W3) A reset that comes directly does not end a connection of a VIP. It answers a segment that has left by a new
-//      interface, before that had its programs (`agent/io/quarantine.ts`).
+// (W1) A TCP connection changes its reply path only when the backend answers a SYN that came by the other path. A
+//      backend does not do that while the first connection is open.
+// (W2) Replies to datagrams and pings use the path of the latest request.
+// (W3) A reset sent directly to the DIP does not end a connection through a VIP. Such a reset answers a segment that
+//      left untranslated by a new interface, before the programs were attached (`agent/io/quarantine.ts`).
 #pragma once
 #include "connections.h"
 
@@ -20,12 +20,12 @@ struct connection {
   __u32 protocol;
 };
 enum reply_path {
-  BY_VIP = 1,  // the other end called the VIP
-  DIRECT = 2,  // the other end called the DIP
-  OWN = 3,     // the DIP called a VIP without outbound NAT
-  BY_SNAT = 4, // the DIP called the other end through outbound NAT
+  BY_VIP = 1,  // the remote connected to the VIP
+  DIRECT = 2,  // the remote connected to the DIP
+  OWN = 3,     // the backend connected to a VIP, without outbound NAT
+  BY_SNAT = 4, // the backend connected to the remote through outbound NAT
 };
-// `asked`: way of the latest SYN, if it differs from `path`; else 0.
+// `path`: the current `reply_path`. `asked`: the path of the latest SYN until the backend answers it (W1); else 0.
 struct reply_paths {
   __u8 path, asked;
   __u16 unused;
@@ -34,34 +34,34 @@ struct fragment {
   struct address remote;
   __u32 id;
 };
-// Key of a trie: the whole number of a scope, and a prefix of its destinations. The scope `SENDING_FIRST` has whole
-// addresses of backends instead, each with a prefix of its ports.
+// Key of an LPM trie. A *scope* lists the destinations of outbound NAT: the key is its full number and an address
+// prefix. In the scope `SENDING_FIRST`, the key has a backend's full address and a prefix of its `sendFirst` ports.
 struct scope {
   __u32 bits, number;
   struct address address;
   __be16 port, unused;
 };
-#define SENDING_FIRST 0 // it has no map of its own, because `ananta_leaving` has as many as a program may
+#define SENDING_FIRST 0 // shares `scopes`, because `ananta_leaving` already uses the maximum number of maps
 // Linux gives ports from here on to any program (ip_local_port_range).
 #define EPHEMERAL_PORT_MIN 32768
 
 LRU_MAP(connections, struct connection, struct reply_paths, FLOWS_MAX / 2);
-// The agent creates this map when it has many flows. It then gets all new entries, and the first one keeps its own.
+// The agent creates this map when it has many flows. New entries then go here; existing ones stay in `connections`.
 ON_DEMAND(further_ways, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, struct reply_paths, 2 * FLOWS_MAX, 0);
-// Senders of datagrams directly to a DIP with outbound NAT or `sendFirst`. They have their own map, so that they never
-// replace connections of a VIP. Older agents take over a map with the name `clients`, and expect another kind.
+// Clients that send datagrams directly to a DIP with outbound NAT or `sendFirst`. A separate map, so that they never
+// evict connections through a VIP. Do not name it `clients`: older agents expect another map type under that name.
 ON_DEMAND(direct_callers, 1, BPF_MAP_TYPE_LRU_HASH, struct connection, __u32, 65536, 0);
 // Packets whose first fragment was sent to the agent.
 LRU_MAP(fragments, struct fragment, __u32, 4096);
 // DIPs whose flows to the outside use a VIP as source, each with the number of its scope.
 HASH_MAP(outbound, struct address, __u32, 1024);
-// The longest prefix of a scope decides; 1: a VIP covers it. A scope without entries has all destinations.
+// The longest matching prefix decides; 1: an outbound VIP covers the destination. No match also means covered.
 PREFIX_MAP(scopes, struct scope, __u32, 65536);
-// Destinations to which the server nevertheless sends with its own address.
+// Destinations that are exempt from outbound NAT: the server sends to them with its own address.
 PREFIX_MAP(inside, struct prefix, __u32, 16384);
 HASH_MAP(vips, struct address, __u32, 65536);
 
-// Connection of a packet that a backend sends, and of one that it receives. A ping's id is the remote port.
+// `sent` and `received` return the connection of a packet from and to a backend. A ping's id is the remote port.
 static __always_inline struct connection sent(const struct packet *packet) {
   return (struct connection){packet->source, packet->destination, packet->source_port,
                              packet->destination_port | packet->echo_id, packet->protocol};
@@ -112,7 +112,7 @@ static __always_inline bool has_vip(const struct reply_paths *paths) {
 
 // ---- packets to a backend ----
 
-// Records a packet that the agent, or a program in its place, delivers.
+// Records that a packet to a backend came through a VIP, delivered by the agent or by a host program.
 static __always_inline void track_delivered(const struct packet *packet) {
   if (!has_ports(packet) && !is_echo(packet)) return;
   if (is_reserved(&packet->source) || has_flag(&packet->source, NEIGHBOUR_SOURCE)) return;
@@ -140,7 +140,7 @@ static __always_inline bool may_initiate(const struct packet *packet) {
   return has_ports(packet) ? packet->is_syn || packet->protocol == IPPROTO_UDP : is_echo(packet);
 }
 
-// Records such a packet that reaches the backend directly. `interface`: index in the keys of its offloaded flows.
+// Records a packet that `may_initiate` and reaches the backend directly. `interface`: as for `offloaded_record`.
 static __always_inline void track_direct(const struct packet *packet, __u32 interface) {
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
@@ -165,7 +165,7 @@ static __always_inline bool is_stray_reset(const struct packet *packet) {
   if (!packet->is_reset) return false;
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
-  return paths && has_vip(paths) && !has_flag(&packet->destination, FLOATING); // that one is for a MUX
+  return paths && has_vip(paths) && !has_flag(&packet->destination, FLOATING); // a reset to a VIP is for a MUX
 }
 
 // ---- packets of a backend ----
@@ -200,8 +200,8 @@ static __always_inline bool has_outbound_vip(const struct packet *packet) {
   return !is_covered || *is_covered;
 }
 
-// True for a datagram that leaves from the port of a rule. A neighbour gets it from the VIP, too, unless the port may
-// be that of any program, such as a resolver.
+// True for a datagram from a `sendFirst` port that must have the VIP as source. That includes datagrams to addresses in
+// `inside`, unless the port is ephemeral: any program, such as a resolver, may then have sent it.
 static __always_inline bool sends_first(const struct packet *packet) {
   const struct address *to = &packet->destination;
   if (packet->protocol != IPPROTO_UDP || !is_sending_port(&packet->source, packet->source_port)) return false;
@@ -213,7 +213,7 @@ static __always_inline bool sends_first(const struct packet *packet) {
 static __always_inline bool begins_outbound(const struct packet *packet, const struct connection *connection) {
   if (!may_initiate(packet) || is_of_mux(packet)) return false;
   void *clients = packet->protocol == IPPROTO_UDP ? only_value(&direct_callers) : 0;
-  if (clients && bpf_map_lookup_elem(clients, connection)) return false; // an answer
+  if (clients && bpf_map_lookup_elem(clients, connection)) return false; // a reply to a direct client
   if (sends_first(packet)) {
     track_connection(connection, BY_VIP, 0);
     return true;
@@ -223,11 +223,11 @@ static __always_inline bool begins_outbound(const struct packet *packet, const s
   if (has_ports(packet) && (leaves || bpf_map_lookup_elem(&vips, &packet->destination)))
     track_connection(connection, leaves ? BY_SNAT : OWN, 0);
   else if (packet->is_syn)
-    forget(connection); // an earlier one had these ports
+    forget(connection); // an earlier connection may have had these ports
   return leaves;
 }
 
-// Records a packet that must have a VIP as source. Its connection keeps the VIP also for packets without a mark.
+// Records a packet with the mark `NEEDS_VIP`, so that its connection's unmarked packets also get the VIP as source.
 static __always_inline void track_marked(const struct packet *packet) {
   if (!has_ports(packet)) return;
   struct connection connection = sent(packet);
@@ -235,14 +235,14 @@ static __always_inline void track_marked(const struct packet *packet) {
   if (!paths || !has_vip(paths)) track_connection(&connection, BY_SNAT, 0);
 }
 
-// Decides about a packet that is no later fragment.
+// Returns who handles a backend's packet that is unfragmented or a first fragment.
 static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
   if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_BACKEND;
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
   struct reply_paths *paths = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? paths_of(&connection) : 0;
   if (!paths && has_ports(packet) && !packet->is_syn && offloaded_record(&connection, interface)) {
-    track_connection(&connection, BY_VIP, 0); // a flood of SYNs has displaced its entry
+    track_connection(&connection, BY_VIP, 0); // a SYN flood has evicted the connection's entry
     return OF_VIP;
   }
   if (!paths) return begins_outbound(packet, &connection) ? OF_VIP : OF_BACKEND;
@@ -255,18 +255,18 @@ static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const st
   return is_snat && !has_outbound_vip(packet) ? OF_ENDED_SNAT : OF_VIP;
 }
 
-// Decides about a packet of a backend. Later fragments follow their first one.
+// Returns who handles a backend's packet. Later fragments get the same result as their first fragment.
 static __always_inline enum owner owner_of(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
   if (is_reserved(&packet->destination)) return OF_VIP;
   enum owner owner = packet->is_later_fragment ? OF_BACKEND : owner_by_ports(skb, packet, interface);
   if (!packet->is_fragment) return owner;
-  // Several backends may use the same number.
+  // Several backends may use the same fragment id, so the source address is mixed in.
   struct fragment fragment = {packet->destination, packet->fragment_id ^ packet->source.word[3]};
   if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) ? OF_VIP : OF_BACKEND;
   __u32 yes = 1;
   if (owner == OF_VIP)
     bpf_map_update_elem(&fragments, &fragment, &yes, BPF_ANY);
   else
-    bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same number
+    bpf_map_delete_elem(&fragments, &fragment); // an earlier packet may have had the same fragment id
   return owner;
 }

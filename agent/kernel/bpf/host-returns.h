@@ -5,8 +5,8 @@
 //
 //   SYN with `RETURNABLE_TTL` -> kept -> backend -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
 //
-// Only the first copy of a SYN goes back so, which ends its round among closed members. The refusal of another copy is
-// for the agent (`agent/dataplane/dispatch/redispatch.ts`), and so is that of a SYN with data.
+// The kernel returns only the first copy of a SYN, so that it cannot circle among members with closed ports. The agent
+// handles the reset for a further copy, or for a SYN with data (`agent/dataplane/dispatch/redispatch.ts`).
 #pragma once
 #include "pending-flows.h"
 
@@ -19,7 +19,7 @@ _Static_assert(sizeof(struct returned) <= sizeof(struct room_bytes), "FOR_RETURN
 
 #define NOT_KEPT KEPT_SYNS
 
-// Keeps the headers of a SYN from the wire, if its MUX would take it back. Returns their place, or `NOT_KEPT`.
+// Saves the headers of a SYN that came with RETURNABLE_TTL. Returns their index in `served.syns`, or `NOT_KEPT`.
 static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
   struct served *served = only_value(&served_ports);
@@ -42,7 +42,7 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
   return index;
 }
 
-// Copies the SYN that a backend's reset refuses, for `return_syn`. Returns false if it does not go back.
+// Copies the saved SYN that a backend's reset refuses, for `return_syn`. Returns false if the SYN cannot be returned.
 static __noinline bool take_syn(const struct packet_meta *meta, const struct pending_flow *pending,
                                 const struct endpoint *endpoint) {
   struct returned *returned = room_for(FOR_RETURN);
@@ -53,15 +53,15 @@ static __noinline bool take_syn(const struct packet_meta *meta, const struct pen
   if (!returned || !served || !stats || index >= NOT_KEPT) return false;
   if (pending->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
   struct kept_syn *syn = &returned->syn;
-  *syn = served->syns[index]; // a newer one may have the place
+  *syn = served->syns[index]; // a newer SYN may have overwritten it, hence the checks below
   return syn->outer_bytes && bpf_ntohl(syn->tcp.seq) + 1 == meta->acknowledged &&
          syn->tcp.source == pending->client_port && syn->tcp.dest == pending->endpoint.port &&
          is_same(&syn->client, is_of_carried(&meta->key) ? &pending->endpoint.at : &meta->key.destination) &&
          may_return(stats, seen_now());
 }
 
-// Turns the reset into the SYN. Its checksum changes by differences, so it may be one that a NIC is to finish. Returns
-// 0 if successful.
+// Rewrites the reset into the saved SYN. The checksum is updated incrementally, which also works if a NIC will finish
+// it. Returns 0 if successful.
 static __always_inline int restore_syn(struct __sk_buff *skb, const struct packet_meta *meta,
                                        struct returned *returned) {
   struct kept_syn *syn = &returned->syn;
@@ -106,8 +106,8 @@ static __always_inline int tunnel_back(struct __sk_buff *skb, struct returned *r
          bpf_skb_store_bytes(skb, ETHER_TYPE_AT, &type, sizeof type, 0);
 }
 
-// As `return_syn`, after the report. It is static, because Linux 6.1 takes no key from the argument of a global
-// function.
+// Rebuilds the SYN and tunnels it to its MUX. Static, because Linux 6.1 rejects a map key that points into an argument
+// of a global function.
 static __noinline int send_back(struct __sk_buff *skb, struct packet_meta *meta) {
   struct returned *returned = room_for(FOR_RETURN);
   if (!returned) return TC_ACT_SHOT;
@@ -118,8 +118,8 @@ static __noinline int send_back(struct __sk_buff *skb, struct packet_meta *meta)
   return route(skb, meta, &returned->syn.locator, true);
 }
 
-// Sends the SYN of `take_syn` in the place of its refusal, and returns the action. `interface`: as in the log.
-// Overwrites `meta`.
+// Logs the backend's reset, and sends the SYN from `take_syn` to its MUX instead. Returns the action. `interface`: as
+// in `struct logged`. Overwrites `meta`.
 static __always_inline int return_syn(struct __sk_buff *skb, struct packet_meta *meta, __u32 interface) {
   report(skb, meta, interface);
   return send_back(skb, meta);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The way of packets that leave a host: answers to clients, outbound flows, and tunnel packets of the agent.
+// Routing of packets that leave a host: replies to clients, outbound flows, and tunnel packets of the agent.
 //
 //   destination -> `routes` (longest prefix) -> one of its hops, by the flow's hash -> the kernel finds the neighbour
-//                   '-> a default route gives way to that of the source's subnet, in `source_routes`
+//                   '-> the default route of the source's subnet (`source_routes`) overrides the main default route
 //
 // The agent copies the kernel's routes into these maps. `bpf_fib_lookup` cannot be used: it fails on a server that does
 // not forward packets. An offloaded flow stores its hop until the routes change, so its packets need no look-up.
@@ -13,8 +13,8 @@
 
 #define ROUTES_MAX 16384
 #define HOPS_MAX 4096
-#define HOPS_PER_ROUTE 32 // a hop with a higher weight has several places
-#define HOP_TO_SERVER 0   // place in `hops` of the way back into this server
+#define HOPS_PER_ROUTE 32 // a hop with a higher weight appears several times
+#define HOP_TO_SERVER 0   // index in `hops` of the hop that leads back into this server
 #define NO_HOP HOPS_MAX
 
 #define NO_SUCH_DEVICE 22 // EINVAL, from `bpf_clone_redirect`
@@ -28,9 +28,9 @@ enum hop_kind {
   ROUTER_IPV4, // `to` is the router's address
   ROUTER_IPV6,
   BY_FRAME,    // `to` begins with the Ethernet addresses of frames
-  INTO_SERVER, // the same, and packets arrive at the interface: for another backend, the server itself, or its MUX
+  INTO_SERVER, // as BY_FRAME, but to the interface's ingress: for another backend, the server itself, or its MUX
 };
-// `is_forced`: the kernel might choose another hop, such as a router that does not answer.
+// `is_forced`: always redirect to this hop, because the kernel might choose another, such as a dead router.
 struct hop {
   struct address to;
   __u32 interface;
@@ -41,13 +41,13 @@ struct prefix {
   __u32 bits;
   struct address address;
 };
-// `count` 0: there is no way. `is_overridable`: an entry of `source_routes` takes its place.
+// `count` 0: the destination is unreachable. `is_overridable`: a matching entry of `source_routes` takes precedence.
 struct route {
   __u32 count, is_overridable;
   __u16 hops[HOPS_PER_ROUTE];
 };
 
-// `is_overridable`: an entry of `vip_nics` takes its place.
+// `is_overridable`: a matching entry of `vip_nics` takes precedence.
 struct ingress_nic {
   __u32 nic, is_overridable;
 };
@@ -67,7 +67,7 @@ PREFIX_MAP(routes, struct prefix, struct route, ROUTES_MAX);
 PREFIX_MAP(source_routes, struct prefix, struct route, ROUTES_MAX);
 // NICs at which this server itself gets packets, by the prefix of their source (`agent/io/ingress-nics.ts`).
 PREFIX_MAP(ingress_nics, struct prefix, struct ingress_nic, ROUTES_MAX);
-// NICs of the VIPs in further subnets, by `hash_of_vip`.
+// Ingress NICs of the VIPs that are in further subnets of this server, by `hash_of_vip`.
 HASH_MAP(vip_nics, __u32, __u32, ROUTES_MAX);
 ARRAY(hops, struct hop, HOPS_MAX);
 SHARED_ARRAY(routing, struct routing, 1);
@@ -81,13 +81,13 @@ static __always_inline int lose(enum loss loss) {
   return TC_ACT_SHOT;
 }
 
-// Stands for a VIP where its address has no room: the agent puts it into the frames of translated packets.
+// Identifies a VIP in 32 bits. The agent puts this hash into the Ethernet header of the packets that it has translated.
 static __always_inline __u32 hash_of_vip(const struct address *vip) {
   const __u32 *word = vip->word;
   return mix_words(bpf_ntohl(word[0]), bpf_ntohl(word[1]), bpf_ntohl(word[2]), bpf_ntohl(word[3]));
 }
 
-// False on a server whose clients all belong to the uplink.
+// False if `ingress_nics` is empty, so that all client packets enter the network stack at the uplink.
 static __always_inline bool has_ingress_nics(void) {
   struct routing *state = routing_state();
   return state && state->ingress_count;
@@ -108,7 +108,7 @@ static __always_inline int enter_at(struct __sk_buff *skb, __u32 nic) {
   return bpf_redirect(nic, BPF_F_INGRESS);
 }
 
-// Returns the place in `hops` for the packet with this key, or `NO_HOP`. It leaves with `source`.
+// Returns the index in `hops` for the packet with this key, or `NO_HOP`. `source`: its source address after NAT.
 static __always_inline __u32 choose_hop(const struct flow_key *key, const struct address *source) {
   struct prefix prefix = {WHOLE_ADDRESS, key->destination};
   struct route *route = bpf_map_lookup_elem(&routes, &prefix);
@@ -138,7 +138,7 @@ static __always_inline const struct hop *hop_of(const struct packet_meta *meta) 
   struct flow_key key = meta->key;
   key.source_port = meta->flow->port;
   __u32 index = choose_hop(&key, &meta->flow->address);
-  if (meta->record) *stored = (__u64)epoch << 32 | index; // new connections share their endpoint's `flow`
+  if (meta->record) *stored = (__u64)epoch << 32 | index; // only offloaded flows have a `flow` of their own
   return hop_at(index);
 }
 
@@ -152,9 +152,9 @@ static __always_inline int to_neighbour(__u32 interface, const struct address *n
   return bpf_redirect_neigh(interface, &next, sizeof next, 0);
 }
 
-// Takes the place of the Ethernet addresses of a packet for the agent, in network order. `mtu`: the packet is too long
-// for it, and the agent does what a router would. With `mtu` 0 it is for the pipeline, and comes from the backends at
-// the interface `from`, or from the wire.
+// Overwrites the MAC addresses of a packet for the agent, in network order. `mtu` not 0: the packet exceeds this MTU,
+// and the agent handles it as a router would. `mtu` 0: the packet is for the pipeline, and `from` is the interface
+// index of its backend, or FROM_WIRE.
 struct handed_over {
   __u32 mtu, from;
 };
@@ -169,8 +169,8 @@ static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 fro
   return bpf_redirect(state->tap, 0);
 }
 
-// Likewise for a copy of a packet from the wire. The packet itself stays as it was. Returns false if the tap device has
-// ended with the agent's process.
+// Passes a copy of a packet from the wire to the agent, and leaves the packet unchanged. Returns false if the tap
+// device is gone, because the agent's process has ended.
 static __always_inline bool hand_over_copy(struct __sk_buff *skb) {
   struct routing *state = routing_state();
   struct handed_over words = {0, FROM_WIRE}, before;

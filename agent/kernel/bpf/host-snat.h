@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The table of *sessions*: outbound flows that the kernel translates before they are offloaded flows. Kernel and agent
-// share its memory (`agent/kernel/snat-table.ts`). The place of a session is a hash of its destination plus its SNAT
-// port, so whoever has the place has the port.
+// The table of SNAT *sessions*: outbound flows that the kernel translates before they are offloaded. Kernel and agent
+// share its memory (`agent/kernel/snat-table.ts`). A session's index is a hash of its destination, plus its SNAT port.
+// Owning that table entry therefore reserves the port for this destination.
 //
 //   FREE --first packet--> OPEN --both FINs acknowledged, a reset, all DNS answers--> OVER --hold time--> FREE
-//                           ^---------------- a first packet that meets its offer ------'
+//                           ^------------ a first packet that may reuse the port -------'
 //
-// (T1) Both sides change the word of a place only by compare-and-swap, and its other fields only while it is BUSY.
-// (T2) The agent pins the place of each flow that it translates itself, or as an offloaded flow. The kernel takes no
-// pinned
-//      place. Each side first makes its own mark, and then looks for the other's.
+// (T1) Kernel and agent change an entry's state word only by compare-and-swap, and its other fields only while BUSY.
+// (T2) The agent pins the entry of each flow that it translates itself or has offloaded, and the kernel uses no pinned
+//      entry. Each side first writes its own mark (the pin, or BUSY), and then checks for the other's.
 // (T3) The kernel begins sessions for 100 s after the agent's last renewal. Ports that an agent has not released get
 //      another owner only after a quarantine of 120 s.
 #pragma once
@@ -26,34 +25,34 @@
 #define DNS_PORT 53
 #define SWAP_TRIES 4 // the agent and both directions of a flow may change its word at the same time
 
-// Times in units of 2^20 ns. The holds are those of `NAT_TIMEOUTS`, and `tcp-track.ts` has their reasons.
+// Times in units of 2^20 ns. HOLD_: how long an ended session keeps its port; see `NAT_TIMEOUTS` and `tcp-track.ts`.
 #define LEASE_SEEN 95000
 #define HOLD_OWN_SEEN 4800
 #define HOLD_REMOTE_SEEN 62000
 #define HOLD_RESET_SEEN 15300
 #define HOLD_ANSWERED_SEEN 9600
-#define AHEAD_SEEN 1000 // a time that the agent or another processor has just written may be later than the own
+#define AHEAD_SEEN 1000 // a time just written by the agent or another CPU may be this far ahead of our clock reading
 
-// Fields of a session's word. Those for one side have the next bit for the backend.
+// Fields of a session's state word. FIN_OF and FIN_ACKED are for the remote; the next higher bit is for the backend.
 enum session_word {
   SESSION_FREE,
   SESSION_BUSY,
   SESSION_OPEN,
   SESSION_OVER,
   SESSION_STATE = 3,
-  SESSION_LOGGED = 4,   // the agent gets its packets in the log
+  SESSION_LOGGED = 4,   // the session's packets are logged for the agent
   SESSION_ANSWERED = 8, // the remote has sent something
-  SESSION_LINGERS = 16, // it is over, and the kernel still translates copies of its last packets
+  SESSION_LINGERS = 16, // the session is over, but the kernel still translates retransmissions of its last packets
   FIN_OF = 0x20,        // the side has sent its FIN
-  FIN_ACKED = 0x80,     // the other side has acknowledged that
+  FIN_ACKED = 0x80,     // the other side has acknowledged that FIN
   REMOTE_CLOSED_FIRST = 0x200,
-  // Offers of a session that is over (`reuse-terms.ts`).
-  FOR_ANY = 0x400,       // every first packet may take the port
-  FOR_NEWER = 0x800,     // a SYN with newer numbers may, or one from the same port with a newer timestamp
-  FOR_SAME = 0x1000,     // every SYN from the same port of the backend may
-  QUERY = 0x2000,        // unit of the number of DNS queries without an answer
-  QUERIES = 0xfe000,     // once it is full, it stays so
-  GENERATION = 0x100000, // unit of a number that changes with each first packet and each DNS query
+  // Which new flows may reuse the port of a session that is over (`reuse-terms.ts`).
+  FOR_ANY = 0x400,       // any first packet
+  FOR_NEWER = 0x800,     // a SYN with a higher ISN and no older timestamp, or from the same port with a newer one
+  FOR_SAME = 0x1000,     // any SYN from the same port of the backend
+  QUERY = 0x2000,        // one in the counter of unanswered DNS queries
+  QUERIES = 0xfe000,     // mask of that counter; once at its maximum, the counter stays there
+  GENERATION = 0x100000, // one in the counter that each first packet and each DNS query increments
 };
 #define GENERATIONS 0xfff00000u
 
@@ -66,8 +65,8 @@ enum session_word {
 struct tcp_numbers {
   __u32 sequence, timestamp;
 };
-// Ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER hold from then on. `free_at`: end of
-// the hold. `backend`: behind the SYN, later behind the FIN. `acknowledged`: by the backend.
+// Ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER apply from then on. `free_at`: end of
+// the hold time. `backend`: the numbers after the backend's SYN, later after its FIN. `acknowledged`: its last ACK.
 struct snat_session {
   enum session_word word;
   __u32 seen, free_at;
@@ -87,9 +86,9 @@ struct port_set {
   __u32 begun, packets[2], bytes[2];
   __u32 usable[RANGES / 32];
 };
-// `renewed`: see (T3); 0: the agent gets all packets. `unlogged`: number of sessions that have begun without the log.
-// `offered`: ranges in which to search. `taken_at`: by `range_mark`, when a flow has last begun in a range.
-// `inside_marks`: by `inside_mark`, the number of UDP flows that the agent has, and the kernel must not begin again.
+// `renewed`: time of the last renewal (T3); 0: the agent gets all packets. `unlogged`: number of sessions begun
+// unlogged. `offered`: port ranges to search. `taken_at`: by `range_mark`, when a flow last began in a range.
+// `inside_marks`: by `inside_mark`, the number of the agent's UDP flows, which the kernel must not begin again.
 struct snat_table {
   __u32 renewed, unlogged;
   struct port_set sets[PORT_SETS];
@@ -115,7 +114,7 @@ static __always_inline struct snat_table *table_in_use(void) {
   return table && RELOAD(table, renewed) ? table : 0;
 }
 
-// (T3) Open sessions go on without a lease, as offloaded flows do.
+// True while the kernel may begin sessions (T3). Open sessions continue without a lease, as offloaded flows do.
 static __always_inline bool has_lease(const struct snat_table *table) {
   return seen_now() + AHEAD_SEEN - RELOAD(table, renewed) <= LEASE_SEEN + AHEAD_SEEN;
 }
@@ -124,13 +123,13 @@ static __always_inline __u32 folded(const struct address *address) {
   return bpf_ntohl(address->word[0] ^ address->word[1] ^ address->word[2] ^ address->word[3]);
 }
 
-// Returns the place of the destination's port 0. UDP flows to one address share their ports (RFC 4787 REQ-8).
+// Returns the session index for SNAT port 0 and this destination. UDP ignores the remote port (RFC 4787 REQ-8).
 static __always_inline __u32 first_index(const struct address *remote, __u32 remote_port, const struct address *vip,
                                          __u8 protocol) {
   return mix_words(folded(remote), folded(vip), protocol == IPPROTO_TCP ? remote_port : 0, protocol);
 }
 
-// `key`: of a backend's datagram.
+// Returns the index in `inside_marks` for the key of a backend's datagram.
 static __always_inline __u64 inside_mark(const struct flow_key *key) {
   __u32 hash = mix_words(folded(&key->source), folded(&key->destination), bpf_ntohs(key->source_port),
                          bpf_ntohs(key->destination_port));
@@ -160,7 +159,7 @@ static __always_inline bool swap_word(struct snat_session *session, __u32 before
   return __sync_val_compare_and_swap((__u32 *)&session->word, before, after) == before;
 }
 
-// True if no session has the place, or holds it. Times wrap around, so a hold that ends far ahead has ended long ago.
+// True if the entry is unused, or its hold time has expired. Times wrap, so a `free_at` far ahead is long past.
 static __always_inline bool is_free(const struct snat_session *session, __u32 word, __u32 now) {
   if ((word & SESSION_STATE) != SESSION_OVER) return (word & SESSION_STATE) == SESSION_FREE;
   return session->free_at - now - 1 > HOLD_REMOTE_SEEN + AHEAD_SEEN;
@@ -190,7 +189,7 @@ static __always_inline __u32 over_after(struct snat_session *session, __u32 word
   return (word & ~SESSION_STATE) | SESSION_OVER | terms;
 }
 
-// True for a reset that its receiver accepts (RFC 5961 §3.2). The agent judges all others.
+// True for a reset that its receiver is sure to accept (RFC 5961 §3.2). The agent decides about all other resets.
 static __always_inline bool is_sure_reset(const struct snat_session *session, __u32 word,
                                           const struct session_packet *packet) {
   if (packet->from_backend) return true;
@@ -236,8 +235,7 @@ static __always_inline __u32 word_after_datagram(struct snat_session *session, _
   return word & QUERIES ? word : over_after(session, word, HOLD_ANSWERED_SEEN, SESSION_LINGERS | FOR_ANY);
 }
 
-// Updates a session that has had the word `word` with one of its packets. Returns its new word; 0: it has lost its
-// place.
+// Applies a packet to a session whose state word was `word`. Returns the new word; 0: the session is gone.
 static __always_inline __u32 follow_session(struct snat_session *session, __u32 word,
                                             const struct session_packet *packet) {
   __u32 now = seen_now();

@@ -5,14 +5,14 @@
 //
 //   client's packet -> a key in `flows`?  -> its source
 //                   -> a hint?            -> the source of its pending flow
-//                   -> a first packet     -> a random free one, else the longest unused one that gives way
+//                   -> a first packet     -> a random free one, else the oldest evictable one (S2)
 //
 // (S1) A source is held by a key in `flows`, by a pending connection past its handshake, and by a flow of the server
 //      itself. The agent gives keys to all its open flows, also to those that the kernel must not translate.
-// (S2) Handshakes, closed connections and pending UDP flows give way, so that a flood takes no client's source. Logged
-//      handshakes keep theirs for a round trip. Most of a flood is not logged.
-// (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers
-//      (RFC 6191). Another one costs its client a round trip, so such a source is not free.
+// (S2) Half-open and closed connections and pending UDP flows can be evicted, so that a flood cannot use up the
+//      sources. A logged half-open connection keeps its source for a round trip. Most of a flood is not logged.
+// (S3) The backend may have a closed connection in TIME-WAIT, and then accepts only a SYN with newer numbers (RFC
+//      6191). Any other SYN costs its client a round trip, so such a source is not free.
 #pragma once
 #include "tcp-timestamp.h"
 #include "pending-flows.h"
@@ -21,18 +21,18 @@
 #define CHOOSY_TRIES 4
 
 // Times in units of 2^20 ns.
-#define LAST_SEGMENTS_SEEN 2000 // after the beginning of a pending connection that is closed
+#define LAST_SEGMENTS_SEEN 2000 // minimum age of a closed connection for IN_TIME_WAIT: late segments may arrive
 #define HANDSHAKE_SEEN 200
 #define UNANSWERED_SEEN 9600
 #define TIME_WAIT_SEEN 60000
 
-// A source is a word: the port in network order, the index of the address in its endpoint's list, and in `meta.source`
-// the first byte of the SYN's timestamp.
+// A source is encoded in 32 bits. Bits 0-15: the port, in network order. Bits 16-23: the index of the address in its
+// endpoint's list. Bits 24-31, only in `meta.source`: the high byte of the SYN's timestamp.
 #define SOURCE_INDEX_SHIFT 16
 #define SOURCE_BITS 0xffffff
 #define TIMESTAMP_SHIFT 24
 
-// The packet at hand. `key`: of the backend's packets. `first`, `count`: its endpoint's part of `served.sources`.
+// State for the current packet. `key`: of the backend's packets. `first`, `count`: the endpoint's `served.sources`.
 struct source_scratch {
   struct flow_key key, hint_key;
   struct address client;
@@ -44,14 +44,14 @@ _Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_
 
 static __always_inline bool is_carrier(const struct endpoint *endpoint) { return endpoint->source_count; }
 
-// Key in `pending_flows` of the hint that leads from a client's packet to its source, which is in `index`.
+// Returns the key of a *hint*: an entry of `pending_flows` whose `index` is the source for this client's packets.
 static __always_inline struct flow_key hint_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   const struct flow_key *key = &meta->key;
   return (struct flow_key){key->source,      key->destination,      endpoint->in.address,
                            key->source_port, key->destination_port, (__u8)key->protocol};
 }
 
-// Makes the key in the scratch memory that of a source.
+// Sets the destination of `scratch->key` to the address and port of `source`.
 static __always_inline void use_source(struct source_scratch *scratch, const struct served *served, __u32 source) {
   __u64 index = scratch->first + (__u8)(source >> SOURCE_INDEX_SHIFT);
   asm volatile("" : "+r"(index)); // else clang may drop the mask
@@ -59,7 +59,7 @@ static __always_inline void use_source(struct source_scratch *scratch, const str
   scratch->key.destination_port = source;
 }
 
-// (S1) `key`: of the backend's packets.
+// True if the entry's flow still holds its source (S1). `key`: of the backend's packets.
 static __always_inline bool holds_source(const struct pending_flow *pending, const struct flow_key *key, __u32 now) {
   bool is_open_tcp = key->protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED;
   if (pending->stage == TAKEN) return is_open_tcp || now - pending->begun < UDP_IDLE_SEEN;
@@ -67,7 +67,7 @@ static __always_inline bool holds_source(const struct pending_flow *pending, con
   return is_open_tcp && (pending->stage == LOGGED || pending->number) && state && is_pending(pending, state, now);
 }
 
-// (S3) The first bytes of two clients' timestamps differ nearly always, and those of one client only rise.
+// True if the SYN is newer than `closed` (S3). A timestamp's high byte only rises for one client; others mostly differ.
 static __always_inline bool is_newer_syn(const struct source_scratch *scratch, const struct pending_flow *closed) {
   __u8 first = scratch->timestamp >> TIMESTAMP_SHIFT;
   if (!first || !closed->timestamp_byte) return (__s32)(scratch->sequence - closed->tcp_state.next[0]) > 0;
@@ -75,10 +75,10 @@ static __always_inline bool is_newer_syn(const struct source_scratch *scratch, c
 }
 
 #define FREE_SOURCE 0xffffffff
-#define IN_TIME_WAIT 0xfffffffe // it takes this SYN, but a closed port would answer that without a reset
+#define IN_TIME_WAIT 0xfffffffe // the backend accepts this SYN, but would send no reset if its port is closed
 
-// Ranks the source in the scratch memory. 0: it is held. Below these two: it gives way, and this is the age of its
-// flow.
+// Ranks the source in the scratch memory; higher is better. Returns FREE_SOURCE, IN_TIME_WAIT, the age of a flow that
+// can be evicted, or 0 if the source is held.
 static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   if (find_flow(&scratch->key)) return 0;
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &scratch->key);
@@ -92,7 +92,7 @@ static __always_inline __u32 rank_source(const struct source_scratch *scratch) {
   return pending->closed && age >= LAST_SEGMENTS_SEEN && is_newer_syn(scratch, pending) ? IN_TIME_WAIT : age;
 }
 
-// Takes a source for the first packet in the scratch memory, and writes its hint. Returns 0 if all tries are held.
+// Allocates a source for the first packet in the scratch memory, and writes its hint. 0: all tried sources are held.
 __noinline __u32 take_source(void) {
   struct source_scratch *scratch = room_for(FOR_SOURCE);
   struct pending_flow *hint = room_for(FOR_PENDING_FLOW);
@@ -140,8 +140,8 @@ static __always_inline bool is_of_time_wait(const struct packet_meta *meta, cons
   return !pending->is_answered && is_of_carried(&meta->key) && meta->tcp_flags == TCP_ACK && !find_flow(&meta->key);
 }
 
-// Ends a known connection if a SYN with its ports goes to another backend of this carrier, and the agent is late. The
-// connection has mostly ended then, and only the agent would delete its keys.
+// Deletes an offloaded connection if a SYN with its five-tuple goes to another backend of this carrier while the agent
+// is late. The connection has most likely ended, and normally only the agent deletes its keys.
 static __always_inline void end_if_replaced(const struct packet_meta *meta, const struct address *backend) {
   struct flow *offloaded = is_of_tcp(meta) ? find_flow(&meta->key) : 0;
   if (!offloaded || !is_carried(offloaded) || is_same(&offloaded->address, backend)) return;
@@ -153,8 +153,8 @@ static __always_inline void end_if_replaced(const struct packet_meta *meta, cons
   if (further) bpf_map_delete_elem(further, &meta->key);
 }
 
-// Puts the source of a client's packet into `inside` and `meta`. Returns false if the agent must get the packet. As in
-// `frees_ports`, a SYN ends a known connection. It keeps the source, so that the backend judges whether it is forged.
+// Puts the source for a client's packet into `inside` and `meta`. False: the agent must get the packet. As in
+// `frees_ports`, a SYN invalidates an offloaded flow. The SYN keeps that source, so the backend can reject a forgery.
 static __noinline bool choose_source(struct __sk_buff *skb, struct packet_meta *meta, const struct endpoint *endpoint,
                                      struct flow_key *inside, bool is_first) {
   struct source_scratch *scratch = room_for(FOR_SOURCE);
@@ -177,7 +177,7 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct packet_meta *
       return false;
     source = offloaded->interface & SOURCE_BITS;
     use_source(scratch, served, source);
-    // The log could not name an address that has left its place in the list.
+    // The log identifies the address by its index in the list, so the address must still be at that index.
     if (source >> SOURCE_INDEX_SHIFT >= scratch->count || !is_same(&scratch->key.destination, &offloaded->other_end))
       return false;
     struct record *record = is_first ? record_of(offloaded) : 0;
@@ -193,7 +193,7 @@ static __noinline bool choose_source(struct __sk_buff *skb, struct packet_meta *
   return true;
 }
 
-// Returns the translation of a carried flow that is not known yet: that of its endpoint, and the other end.
+// Returns the translation of a carried flow that is not offloaded yet: the endpoint's address, and `other_end`.
 static __always_inline struct flow *carried_flow(const struct flow *of_endpoint, const struct address *other_end) {
   struct source_scratch *scratch = room_for(FOR_SOURCE);
   if (!scratch) return 0;

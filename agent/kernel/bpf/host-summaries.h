@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The kernel follows the state of a pending TCP connection. It adds each regular segment to the *summary* of the
-// connection's last record in the log, until the agent has read that. A short connection thus has two records:
+// The kernel tracks the state of a pending TCP connection. It adds each regular segment to the *summary* of the
+// connection's last record in the log, until the agent reads that record. A short connection thus has two records:
 //
-//   SYN  |  SYN-ACK, and as its summary: ACK, request, answer, FINs, last ACK
+//   SYN  |  SYN-ACK, and as its summary: ACK, request, response, FINs, last ACK
 //
-// A segment is regular if it has the next number of its side, and acknowledges nothing unsent. After any other, each
-// segment of the connection gets a record, so the agent alone judges resets, losses and forgeries.
-// `agent/dataplane/flows/segment-summary.ts` is the other side. In each pair, [0] is the wire and [1] the backend.
+// A segment is regular if it is in sequence and acknowledges nothing unsent. After an irregular one, each segment of
+// the connection gets its own record, so only the agent decides about resets, losses and forgeries.
+// `agent/dataplane/flows/segment-summary.ts` reads the summaries. In each pair, [0] is the wire and [1] the backend.
 #pragma once
 #include "host.h"
 
@@ -18,7 +18,7 @@
 
 enum progress { IRREGULAR, SYN_SENT, SYN_ANSWERED, ESTABLISHED };
 
-// `next`: number behind all that a side has sent. `head`: number of the last record. `mss`: as for an endpoint.
+// `next`: each side's next sequence number. `head`: number of the flow's last log record. `mss`: as in `endpoint`.
 struct tcp_state {
   __u32 next[2], head;
   __u16 mss;
@@ -29,10 +29,10 @@ struct tcp_state {
 // while it is BUSY, and the agent reads it only after it has made it COMPLETE.
 enum summary_state { COMPLETE, GROWING, BUSY, SUMMARY_STATES = 4 };
 
-// All that the log has of a packet besides its headers. `cookie`, `source`: see `struct packet_meta`. `seen`: its time.
-// `received_bytes` include outer headers. `timestamp`: of the backend's FIN. `run`: packets of one side since the last
-// one of the other, negative for the backend. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
-// those that end in `_at` have 1 added, and are 0 if it has not happened.
+// A log record's metadata and summary. `cookie`, `source`: see `struct packet_meta`. `seen`: the record's time.
+// `received_bytes` includes outer headers. `timestamp`: of the backend's FIN. `run`: number of consecutive last packets
+// from one side, negative for the backend. `fins`: a bit for each side. Times are in units of 2^20 ns after `seen`;
+// those that end in `_at` have 1 added, so that 0 means "not yet".
 struct summary {
   enum summary_state state;
   __u32 cookie, seen;
@@ -43,7 +43,7 @@ struct summary {
   __u32 source;
 };
 
-// By the place in the log. The agent clears the cookies that it has read.
+// The summaries, at the same index as their records in `log_packets`. The agent clears the cookies that it has read.
 SHARED_ARRAY(log_sequels, struct summary, LOG_SIZE);
 
 struct segment {
@@ -73,7 +73,7 @@ static __always_inline bool is_regular(const struct tcp_state *tcp_state, const 
          (tcp_state->progress == ESTABLISHED && !(tcp_state->has_closed[side ^ 1] && unacknowledged));
 }
 
-// Returns false if the segment is irregular.
+// Applies a segment to the TCP state. Returns false if the segment is irregular.
 static __always_inline bool advance(struct tcp_state *tcp_state, const struct segment *segment, int side) {
   bool regular = is_regular(tcp_state, segment, side);
   tcp_state->next[side] = segment->end;
@@ -85,7 +85,7 @@ static __always_inline bool advance(struct tcp_state *tcp_state, const struct se
   return regular;
 }
 
-// Returns false if the summary cannot describe the segment. It is unchanged then.
+// Adds a segment to the summary. Returns false, and changes nothing, if the summary cannot describe the segment.
 static __always_inline bool extend(struct summary *summary, struct __sk_buff *skb, const struct segment *segment,
                                    int side) {
   struct {
@@ -96,7 +96,7 @@ static __always_inline bool extend(struct summary *summary, struct __sk_buff *sk
   bool is_fin = segment->tcp_flags & TCP_FIN;
   if (now > SUMMARY_SEEN_MAX || summary->packets[side] == SUMMARY_PACKETS_MAX) return false;
   if (summary->packets[side] && (__s32)(segment->acknowledged - summary->acknowledged[side]) < 0) return false;
-  if (is_fin && summary->fins && segment->acknowledged != summary->next[side ^ 1]) return false; // both at once
+  if (is_fin && summary->fins && segment->acknowledged != summary->next[side ^ 1]) return false; // crossing FINs
   if (side && is_fin && segment->tcp_bytes > sizeof copy.tcp) {
     if (bpf_skb_load_bytes(skb, ETH_HLEN + segment->ip_bytes, &copy, sizeof copy) ||
         copy.kinds != bpf_htonl(TIMESTAMPS_FIRST))
@@ -134,7 +134,7 @@ __noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, c
   int side = segment->from_backend & 1;
   if (!advance(tcp_state, segment, side) || segment->tcp_flags & TCP_SYN) return false;
   if (segment->data_bytes + segment->tcp_bytes > tcp_state->mss + sizeof(struct tcphdr))
-    return false; // joined segments
+    return false; // longer than the MSS: a GSO or GRO packet of several segments
   __u32 head = tcp_state->head, at = head & (LOG_SIZE - 1), states = head * SUMMARY_STATES;
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);
   if (!summary) return false;
@@ -145,7 +145,7 @@ __noinline int add_segment(struct __sk_buff *skb, struct tcp_state *tcp_state, c
   return is_added;
 }
 
-// Follows a segment of a connection that has a TCP state. Returns false if it needs a record of its own.
+// Tracks a segment, and adds it to its connection's summary. Returns false if it needs a log record of its own.
 static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct packet_meta *meta, bool from_backend) {
   struct segment segment = {meta->sequence,   end_of(meta),    meta->acknowledged,
                             meta->data_bytes, meta->window,    ip_header_bytes(meta->is_ipv6),
@@ -153,7 +153,7 @@ static __always_inline bool add_to_summary(struct __sk_buff *skb, const struct p
   return meta->tcp_state && add_segment(skb, meta->tcp_state, &segment);
 }
 
-// Begins the summary of a new record, before the agent can see that.
+// Initialises the summary of a new log record. Call it before the record becomes visible to the agent.
 static __always_inline void begin_summary(const struct packet_meta *meta, __u32 number, __u32 seen) {
   __u32 at = number & (LOG_SIZE - 1);
   struct summary *summary = bpf_map_lookup_elem(&log_sequels, &at);

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Programs of a Host Agent. They are attached to the interfaces and stay when the agent ends. They go on
-// beginning and translating flows then, and no other packet of a backend leaves this server.
+// Programs of a Host Agent. They stay attached when the agent ends, and continue to begin and translate flows. A
+// backend's packets that need the agent are then dropped, so none leaves this server untranslated.
 //
 //   ananta_wire     uplink, ingress           removes the tunnel header, VIP:port -> DIP:port, to the backend
 //   ananta_cable    a backend's interface     DIP:port -> VIP:port, to the router
 //   ananta_bridge   a bridge with backends    the same
 //   ananta_shared   a bridge that is uplink   as `ananta_bridge` for packets of its backends, else as `ananta_wire`
 //   ananta_sending  the agent's tap device    routes the packets that the agent sends to the wire
-//   ananta_steering the same                  chooses the queue of a packet that the programs above hand over
+//   ananta_steering the same                  chooses the queue of a packet that the programs above pass to the agent
 #include "host-carrier.h"
 #include "host-outbound.h"
 #include "host-probes.h"
@@ -19,7 +19,7 @@ volatile const __u64 ipv6_flag = 0;
 // Passes a translated packet from the wire to its backend.
 static __always_inline int deliver(struct __sk_buff *skb, const struct packet_meta *meta) {
   const struct flow *flow = meta->flow;
-  // The programs of host-reply-paths.h must note that the flow came by a VIP.
+  // A flow's first packet gets the mark DELIVERED, so that host-reply-paths.h records that it came through a VIP.
   bool may_be_first = !meta->record && (!is_of_tcp(meta) || meta->tcp_flags & TCP_SYN);
   if (!flow->interface) {
     __u32 nic = interface_of(skb);
@@ -38,7 +38,7 @@ static __always_inline int deliver(struct __sk_buff *skb, const struct packet_me
 // Removes the outer headers. Returns 0 if successful.
 static __always_inline int decapsulate(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO;
-  // A NIC that calls a datagram's checksum correct has not seen the inner one.
+  // Only IP-in-IP keeps the checksum state. With UDP, the NIC has verified the outer checksum and not the inner one.
   if (meta->outer_bytes == overhead_bytes(meta->outer_is_ipv6, false)) flags |= BPF_F_ADJ_ROOM_NO_CSUM_RESET;
   if (meta->outer_is_ipv6 != meta->is_ipv6) {
     flags |= meta->is_ipv6 ? INNER_IS_IPV6 : INNER_IS_IPV4; // since Linux 6.3
@@ -67,11 +67,11 @@ __noinline int is_foreign_tunnel(struct __sk_buff *skb) {
   int family = family_in_ip(ip.protocol);
   if (!family || !has_flag(&ip.destination, SHARES_TUNNELS)) return false;
   if (!ip.is_whole || !read_ip(skb, BY_COPY, ETH_HLEN + ip.bytes, family == 6, &ip)) return true;
-  if (is_reserved(&ip.source)) return false; // a mirror's copy, on its way to a DIP
+  if (is_reserved(&ip.source)) return false; // a packet copy that a mirror session sends to a DIP
   return !(family == 4 && is_message_address(ip.destination.word[3])) && !has_flag(&ip.destination, VIP);
 }
 
-// Sends the answer into which the kernel has turned a probe. Overwrites `meta`.
+// Sends the reply that `hand_over_probe` has made from a MUX's host probe. Overwrites `meta`.
 static __noinline int send_answer(struct __sk_buff *skb, struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
   if (!headers) return TC_ACT_SHOT;
@@ -82,7 +82,7 @@ static __noinline int send_answer(struct __sk_buff *skb, struct packet_meta *met
 
 // Passes on a packet from the wire that the kernel does not translate.
 static __always_inline int leave(struct __sk_buff *skb, struct packet_meta *meta) {
-  // Flows may outlast the process that has known their VIP.
+  // A flow may outlast the agent that listed its VIP. Its packets then look like those of a foreign tunnel.
   if (is_foreign_tunnel(skb) && !(meta->has_key && find_flow(&meta->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
@@ -114,7 +114,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
 }
 
 SEC("tc") int ananta_wire(struct __sk_buff *skb) {
-  asm volatile("" ::"r"(&snat_policies), "r"(&snat_acls)); // the next agent finds its maps by this program
+  asm volatile("" ::"r"(&snat_policies), "r"(&snat_acls)); // lets the next agent find these maps via this program
   return handle(skb, WIRE);
 }
 SEC("tc") int ananta_cable(struct __sk_buff *skb) { return handle(skb, CABLE); }
@@ -138,8 +138,8 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   return route(skb, &meta, &ip.source, is_tunnel);
 }
 
-// Queue 0 is for the wire. Interfaces of backends and too long packets share the others, so that a flood at one leaves
-// room for the rest.
+// Tap queue 0 is for packets from the wire. Packets from backends, by interface, and oversized packets share the other
+// queues, so that a flood at one interface does not fill all queues.
 SEC("socket") int ananta_steering(struct __sk_buff *skb) {
   struct handed_over words;
   if (bpf_skb_load_bytes(skb, 0, &words, sizeof words) || !(words.from | words.mtu)) return 0;

@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Offloaded flows of a host. The agent has decided on them, and the programs look them up and translate their packets
-// without the agent. The interfaces are:
+// Offloaded flows of a host: the agent has installed them in `flows`, and the programs translate their packets without
+// the agent. The programs run at these interfaces:
 //
-//   the uplink             tunnel packets from a MUX, or plain packets between backends
+//   the uplink (the wire)  tunnel packets from a MUX, or plain packets between backends
 //   a backend's interface  veth or tap: every packet comes from the backend
-//   a bridge               several backends behind one interface, with others that the agent does not serve
+//   a bridge               several backends behind one interface, among devices that the agent does not serve
 //
 // The agent gets the other packets that concern it through its tap device (`hand_over`).
 #pragma once
 #include "../../../lib/linux/bpf/parse.h"
 
-#define FLOWS_MAX 131072 // number of flows in the first maps; each has two keys
+#define FLOWS_MAX 131072 // capacity of `flows` and `records` in flows; each flow has two keys
 #define FURTHER_ARRAYS 15
 
 #define SEEN_SHIFT 20 // see `seen_now`
 
 #define OF_WIRE 256
 
-// Room in the log for the headers of a packet. The length is fixed, because an agent takes over its forerunner's log.
+// Bytes of a packet's headers in a log record. It must not change, because a new agent reuses its predecessor's log.
 #define HEAD_BYTES 144
 
-// Fields of a received packet. `at`: outer destination for encapsulated packets from the wire, zero for plain ones;
-// index of the interface for packets from a backend.
+// Key of a received packet. `at`: for packets from the wire, the outer destination, or zero without a tunnel; for
+// packets from a backend, the interface index.
 struct flow_key {
   struct address source, destination, at;
   __u16 source_port, destination_port;
@@ -31,22 +31,22 @@ struct flow_key {
 struct flow {
   struct address address; // new source for packets from a backend, new destination for packets from the wire
   union {
-    struct address next_hop;  // from the wire: the backend; with `has_veth_peer` the Ethernet addresses of frames to it
-    __u64 chosen_hop;         // from a backend: epoch and place of its hop, see host-routes.h
-    struct address other_end; // of a carried flow: the source for packets from the wire, else the client
+    struct address next_hop;  // from the wire: the backend's address, or its frames' MACs if `has_veth_peer`
+    __u64 chosen_hop;         // from a backend: routing epoch << 32 | index in `hops`, see host-routes.h
+    struct address other_end; // carried flow: new source (from the wire), or the client (from the backend)
   };
   __u32 interface;       // from the wire: interface that leads to the backend; 0: this server's network stack
   __u32 record, version; // the flow is valid only while the record has this version
   __u16 port;
   __u16 has_veth_peer; // 1: `interface` is a veth whose other end is in another network namespace
 };
-// Both ends of a carried flow are translated (host-carrier.h). Its `interface` has this first byte, and the port of the
-// other end in its last two. The packets of its backend have the second value in place of an interface.
+// A carried flow (host-carrier.h) has CARRIED_FLOW in the high byte of `interface`, and the port of `other_end` in the
+// low 16 bits. The keys of its backend's packets have CARRIER_LINK in place of an interface index.
 #define CARRIED_FLOW 0xfe000000
 #define CARRIER_LINK 0xfffffffe
 static __always_inline bool is_carried(const struct flow *flow) { return flow->interface >> 24 == CARRIED_FLOW >> 24; }
 
-// A side has closed the connection, and no report of that had room (host-log.h). A reset counts for both.
+// Flags for a FIN that could not be reported because the log was full (host-log.h). A reset sets both.
 // `lib/dataplane/offloaded-flow.ts` has the same bits.
 enum lost_end { LOST_END_OF_REMOTE = 1 << 29, LOST_END_OF_BACKEND = 1 << 30, LOST_ENDS = 3 << 29 };
 // State of a flow, in memory shared with the agent. In each pair, [0] belongs to packets from the wire and [1] to
@@ -56,20 +56,20 @@ struct record {
   __u32 seen;            // time of the newest packet: monotonic clock in units of 2^20 ns
   __u32 acknowledged[2]; // newest acknowledgement numbers; a reset of an idle connection needs them
   __u64 packets[2], bytes[2];
-  __u32 saved[4]; // of the agent; only `COOKIE_INDEX` is used here
+  __u32 saved[4]; // the agent's own data; the programs use only `saved[COOKIE_INDEX]`
 };
-#define COOKIE_INDEX 3 // names the DIP in the log, and has the bits of `lost_end`
+#define COOKIE_INDEX 3 // this word has the cookie that identifies the DIP in the log, and the `lost_end` flags
 
 enum address_flag {
-  LOCATOR = 1, // leads to a backend of this host: packets to it from the wire go to the agent
-  SERVER = 2,  // of this server itself, and tunnels end there: only encapsulated packets to it go to the agent
+  LOCATOR = 1, // tunnel address of a backend of this host: packets to it from the wire go to the agent
+  SERVER = 2,  // this server's own tunnel address: only encapsulated packets to it go to the agent
   GATEWAY = 4, // address of this server that backends may reach
   BACKEND = 8, // own address of a backend, which distinguishes it from others behind the same bridge
-  ROUTED = 16, // of a backend that this server's own routes lead to (local.bpf.c)
+  ROUTED = 16, // address of a backend that this server routes to, such as a pod (local.bpf.c)
   NEIGHBOUR_SOURCE = 32, // source of health checks in a subnet of this server (agent/io/neighbour-sources.ts)
 
-  SHARES_TUNNELS = 64, // with SERVER: IP-in-IP of the kernel may end there, too
-  VIP = 128,           // listed only if there is such an address
+  SHARES_TUNNELS = 64, // with SERVER: other software's IP-in-IP tunnels may end at this address, too
+  VIP = 128,           // a VIP; listed only if some address has SHARES_TUNNELS
 
   FLOATING = 256, // VIP that a backend of this host holds, and sends its replies from (agent/io/floating-vips.ts)
   CARRIED = 512,  // backend without an agent, whose flows this server carries
@@ -77,7 +77,7 @@ enum address_flag {
 
 HASH_MAP(flows, struct flow_key, struct flow, 2 * FLOWS_MAX);
 SHARED_ARRAY(records, struct record, FLOWS_MAX);
-// The agent creates these while it has more flows, and chooses the size of the first
+// The agent creates these maps while it has more than FLOWS_MAX flows, and chooses the size of `further_flows`
 // (`agent/kernel/offload-tables.ts`).
 ON_DEMAND(further_flows, 1, BPF_MAP_TYPE_HASH, struct flow_key, struct flow, 1, BPF_F_NO_PREALLOC);
 SHARED_ON_DEMAND(further_records, FURTHER_ARRAYS, struct record, FLOWS_MAX);
@@ -97,11 +97,11 @@ struct tcp_state;
 struct ports {
   __u16 source, destination;
 };
-// `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: 0, or the maximum for the
-// option of a SYN. `record`: 0 for flows that are not known yet, whose packets are logged unless `is_unlogged`.
-// `has_valid_length`: the length in the transport header fits the packet. `cookie`: see kernel-ports.ts.
-// `tcp_state`: see host-summaries.h; 0: the kernel does not follow it. `ports`: after the translation.
-// `source`: of a carried flow that is not known yet, see host-sources.h.
+// Packet metadata. `has_key`: the packet has ports, and `key`, `tcp_flags` and `tcp_bytes` are set. `mss_max`: MSS
+// clamp for a SYN, or 0. `record`: 0 unless the flow is offloaded; other packets are logged unless `is_unlogged`.
+// `has_valid_length`: the length in the transport header fits the packet. `cookie`: see kernel-ports.ts. `tcp_state`:
+// see host-summaries.h; 0: the kernel does not track it. `ports`: after the translation. `source`: address and port of
+// a carried flow that is not offloaded yet, see host-sources.h.
 struct packet_meta {
   struct flow_key key;
   struct flow *flow;
@@ -120,8 +120,8 @@ struct headers {
   struct ip outer, inner;
 };
 
-// Memory of each processor for values that would not fit the stack of older kernels. They share one map, because a
-// released agent takes over only programs with at most 32 maps.
+// Per-CPU scratch memory for values that would not fit the stack of older kernels. All share one map, because released
+// versions of the agent can take over only programs with at most 32 maps.
 enum room {
   FOR_HEADERS,
   FOR_PENDING_FLOW,
@@ -155,7 +155,7 @@ static __always_inline bool has_flag(const struct address *address, enum address
 #define HEALTH_CHECK_SOURCE 0xa9fe6401
 #define HAIRPIN_SOURCE 0xa9fe6402
 #define LINK_LOCAL_PREFIX 0xfe800000
-#define ROUTABLE_PREFIX 0xfda900d7 // takes its place for routed backends (`agent/io/routed-packets.ts`)
+#define ROUTABLE_PREFIX 0xfda900d7 // replaces LINK_LOCAL_PREFIX for routed backends (`agent/io/routed-packets.ts`)
 
 // True for addresses used only between the agent and the server: sources of health checks, and of the server's
 // connections to itself (agent/dataplane/reserved.ts).
@@ -167,7 +167,7 @@ static __always_inline bool is_reserved(const struct address *address) {
   return !word[2] && (word[0] == bpf_htonl(LINK_LOCAL_PREFIX) || word[0] == bpf_htonl(ROUTABLE_PREFIX));
 }
 
-// Returns false if the packet is for the kernel, by its addresses.
+// Decides by its addresses whether a packet concerns the agent. False: it belongs to the server's network stack.
 static __always_inline bool is_for_agent(struct __sk_buff *skb, enum side side, const struct ip *ip) {
   enum address_flag *what = bpf_map_lookup_elem(&addresses, &ip->destination);
   if (side == WIRE)
@@ -194,7 +194,7 @@ static __always_inline bool read_key(struct __sk_buff *skb, enum side side, __u3
         !inner->is_whole)
       return false;
     if (outer->total_bytes != meta->outer_bytes + inner->total_bytes || had_ttl(outer->ttl, RETURNED_TTL)) return false;
-    // A super-packet stays marked as a tunnel in UDP, so the kernel would cut its inner datagrams at the wrong place.
+    // After decapsulation a GSO packet is still marked as a UDP tunnel, so the kernel would segment it wrongly.
     if (outer->protocol == IPPROTO_UDP && inner->protocol == IPPROTO_UDP && RELOAD(skb, gso_size)) return false;
     if (outer->ecn == ECN_CONGESTED && !inner->ecn) return false; // RFC 6040: the agent drops it
     meta->outer_is_ipv6 = outer->is_ipv6;
@@ -240,18 +240,18 @@ static __always_inline bool is_to_group(const struct ip *ip) {
   return (__u8)ip->destination.word[3] >= MULTICAST_FIRST;
 }
 
-// Where most packets are of offloaded flows, the addresses of the others are looked up afterwards.
+// True where most packets belong to offloaded flows. There, `addresses` is read only after a miss in `flows`.
 static __always_inline bool is_mostly_offloaded(enum side side, bool is_tunnelled) {
   return side == CABLE || is_tunnelled;
 }
 
-// Returns NOT_OURS, or FOR_AGENT with the fields of `meta` that the headers give. The function is not static, so that
-// the verifier does not follow each kind of header through the rest of a program.
+// Returns NOT_OURS, or FOR_AGENT after parsing the headers into `meta`. The function is global, so that the verifier
+// does not check the rest of the program once for each kind of header.
 __noinline int read_headers(struct __sk_buff *skb, int side, __u32 from, struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
   if (!meta || !headers) return NOT_OURS;
   struct ip *ip = &headers->outer;
-  // a packet of a VLAN interface, or for another NIC
+  // Ignore frames with a VLAN tag, and frames from the wire to another MAC address.
   if (skb->vlan_present || (side == WIRE && skb->pkt_type == PACKET_OTHERHOST)) return NOT_OURS;
   if (!read_outer(skb, IN_PLACE, ip) || is_to_group(ip) || is_discovery(skb, ip)) return NOT_OURS;
   ip->inner_family = side == WIRE ? read_tunnel(skb, IN_PLACE, ip) : 0;
@@ -266,7 +266,7 @@ static __always_inline bool is_closing(__u8 tcp_flags) { return tcp_flags & (TCP
 // True for the reset by which a backend refuses a segment. The agent may hold it back (second-chance.ts).
 static __always_inline bool is_refusal(__u8 tcp_flags) { return (tcp_flags & (TCP_RST | TCP_ACK)) == TCP_RST; }
 
-// True if the log can hold all of a segment that the pipeline reads.
+// True if a log record can hold all the segment's headers, which the pipeline reads.
 static __always_inline bool fits_log(const struct packet_meta *meta) {
   return meta->has_valid_length && meta->outer_bytes + ip_header_bytes(meta->is_ipv6) + meta->tcp_bytes <= HEAD_BYTES;
 }
@@ -289,7 +289,7 @@ static inline __noinline struct record *further_record(__u32 number) {
   return array ? bpf_map_lookup_elem(array, &at) : 0;
 }
 
-// Returns the record of a flow; 0: it is not known, or not any more.
+// Returns the record of an offloaded flow; 0: `flow` is null, or its version is outdated.
 static __always_inline struct record *record_of(const struct flow *flow) {
   if (!flow) return 0;
   struct record *record = bpf_map_lookup_elem(&records, &flow->record);
@@ -297,7 +297,7 @@ static __always_inline struct record *record_of(const struct flow *flow) {
   return record && record->version == flow->version ? record : 0;
 }
 
-// Returns the ports of a packet of which one gets another value.
+// Returns the packet's ports, with the source port (`is_source`) or the destination port replaced by `port`.
 static __always_inline struct ports ports_by(const struct packet_meta *meta, bool is_source, __u16 port) {
   return (struct ports){is_source ? port : meta->key.source_port, is_source ? meta->key.destination_port : port};
 }
@@ -307,7 +307,7 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
                                              struct packet_meta *meta) {
   __builtin_memset(meta, 0, sizeof *meta);
   bool is_ours = read_headers(skb, side, from, meta) != NOT_OURS;
-  meta->flow = 0; // the verifier has forgotten the values of these three
+  meta->flow = 0; // after the call, the verifier no longer knows that these three pointers are null
   meta->record = 0;
   meta->tcp_state = 0;
   if (!is_ours) return NOT_OURS;
@@ -326,17 +326,17 @@ static __always_inline enum verdict classify(struct __sk_buff *skb, enum side si
   return skb->mark == DELIVERED || has_flag(&meta->key.destination, GATEWAY) ? NOT_OURS : FOR_AGENT;
 }
 
-// Older verifiers do not see that a KNOWN packet has a flow.
+// True for FOR_KERNEL. That implies `meta->flow`, but older verifiers need the explicit null check.
 static __always_inline bool is_for_kernel(enum verdict verdict, const struct packet_meta *meta) {
   return verdict == FOR_KERNEL && RELOAD(meta, flow);
 }
 
-// Value of skb->mark of a returned SYN, and of a reply from a floating VIP that a program has handled. It stays, for
-// each NIC on the way.
+// Value of skb->mark that makes `ananta_leaving` skip a packet: a returned SYN, a packet of a carried flow, or a
+// handled reply from a floating VIP. The mark is not cleared, because the packet may pass several NICs.
 #define HANDLED 0xa17a0044
 
-// Marks a backend's packet of an offloaded flow if it comes from a floating VIP. It looks the same after its
-// translation.
+// Sets HANDLED on a backend's packet from a floating VIP. Translation leaves its source address unchanged, so it would
+// otherwise be translated again.
 static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct packet_meta *meta) {
   if (meta->flow->address.word[3] == meta->key.source.word[3] && has_flag(&meta->key.source, FLOATING))
     skb->mark = HANDLED;
@@ -347,18 +347,18 @@ static __always_inline void count(struct record *record, bool from_backend, __u3
   record->packets[from_backend] += packets ? packets : 1;
   record->bytes[from_backend] += bytes;
   if (acknowledged) record->acknowledged[from_backend] = acknowledged;
-  record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // some ms late
+  record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // the coarse clock lags by a few ms
 }
 
-// The changed part of a packet: from the checksum of the IPv4 header to the ports. `unused` aligns the addresses.
+// The bytes that NAT rewrites in an IPv4 packet, from the header checksum to the ports. `unused` aligns the addresses.
 struct ends {
   __u16 unused, checksum;
   __u32 source, destination;
   struct ports ports;
 };
 
-// Translates an address and the ports. It handles finished checksums, those that a NIC will finish, and sums that a
-// NIC has computed. Returns 0 if successful.
+// Translates one address and the ports. It updates complete checksums, those that a NIC will finish (CHECKSUM_PARTIAL),
+// and sums that a NIC has computed (CHECKSUM_COMPLETE). Returns 0 if successful.
 static __always_inline int translate(struct __sk_buff *skb, const struct packet_meta *meta, bool is_source,
                                      __u64 ipv6_flag) {
   const struct flow_key *key = &meta->key;

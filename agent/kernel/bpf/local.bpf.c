@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The server itself as a backend behind VIPs: its own address is the DIP. These programs replace the backend's cable.
-// The agent uses a tap device, on which it gets the packets that only it can handle. If the agent ends, the tap device
-// disappears and such packets are dropped. They never leave with the server's own address.
+// Programs for the server itself as a backend: its own address is the DIP, and it has no veth or tap to attach to. The
+// agent gets the packets that only it can handle on a tap device. If the agent ends, the tap device disappears and such
+// packets are dropped. They never leave with the server's own address.
 //
-// They also serve routed backends, such as pods. Their packets take the same way, and the kernel forwards them through
-// netfilter between a NIC and the backend.
+// The programs also serve routed backends, such as pods. Their packets use the same path, and the kernel forwards them
+// through netfilter between a NIC and the backend.
 //
-//   ananta_leaving   each NIC,  egress    of a VIP's connection:  known or pending -> DIP:port -> VIP:port -> network
-//                                                                 else           -> agent
+//   ananta_leaving   each NIC,  egress    of a VIP's connection: offloaded, pending -> DIP:port -> VIP:port -> network
+//                                                                else               -> agent
 //                                         begins a flow to the outside, and the DIP has outbound NAT -> agent
-//                                         has the mark `NEEDS_VIP`: as that of a VIP's connection
+//                                         has the mark `NEEDS_VIP`: handled like a packet of a VIP's connection
 //   ananta_calling   each NIC,  ingress   records connections to the DIP itself, and those that `ananta_wire` begins
-//                                         of a backend without an agent -> VIP:port -> client (host-replies.h)
+//                                         reply of an agentless backend -> VIP:port -> client (host-replies.h)
 //   ananta_arriving  tap, ingress         packet from the agent -> a NIC's ingress, as if it had arrived there
 //
-// All other packets pass unchanged, except stray resets (W3). `ananta_wire` (host.bpf.c) handles tunnel packets.
+// All other packets pass unchanged, except stray resets (W3 in host-reply-paths.h). host.bpf.c handles tunnels.
 #include "host-outbound.h"
 #include "host-replies.h"
 
@@ -34,15 +34,14 @@ static __always_inline bool is_sent_by_agent(const struct __sk_buff *skb) {
   return state && skb->ingress_ifindex == state->tap;
 }
 
-// True for a packet that the server sends from a floating VIP. The agent's frames to backends may have that source,
-// too.
+// True if the server's stack sends the packet from a floating VIP. The agent's raw frames to backends do not count.
 static __always_inline bool is_of_floating(struct __sk_buff *skb, const struct packet *packet) {
   if (!has_flag(&packet->source, FLOATING)) return false;
   const struct bpf_sock *socket = skb->sk;
   return !socket || socket->family != PACKET_SOCKET;
 }
 
-#define COLLIDES (-1) // no owner: a carried flow has the packet's ports
+#define COLLIDES (-1) // returned instead of an `enum owner`: a carried flow has the packet's ports
 
 // Returns who handles a packet that leaves.
 static __noinline int owner_of_leaving(struct __sk_buff *skb) {
@@ -54,7 +53,7 @@ static __noinline int owner_of_leaving(struct __sk_buff *skb) {
   enum owner owner = is_of_dip ? owner_of(skb, &packet, uplink) : OF_BACKEND;
   if (owner != OF_BACKEND) return owner;
   if (!track_own_flow(&packet)) return COLLIDES;
-  // The answer to a probe may also come from a floating VIP that has no endpoint here.
+  // The reply to a health check may also come from a floating VIP that has no endpoint here.
   return is_reserved(&packet.destination) || has_flag(&packet.destination, NEIGHBOUR_SOURCE) ? OF_VIP : OF_BACKEND;
 }
 
@@ -67,7 +66,7 @@ static __noinline bool accept_marked(struct __sk_buff *skb) {
   return true;
 }
 
-// Translates a packet of a known or pending flow, and returns its action. `otherwise`: action for all other packets.
+// Translates a packet of an offloaded or pending flow, and returns its action. `otherwise`: action for other packets.
 static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   struct packet_meta meta;
   enum verdict verdict = classify_all(skb, CABLE, uplink, &meta);
@@ -78,12 +77,12 @@ static __noinline int send_translated(struct __sk_buff *skb, int otherwise) {
   if (translate(skb, &meta, true, ipv6_flag) || (meta.mss_max && clamp_mss(skb, &meta))) return lose(NOT_REWRITTEN);
   mark_if_floating(skb, &meta);
   const struct hop *hop = hop_of(&meta);
-  // On the same NIC, the kernel's own choice of the router stays.
+  // If the hop is on this NIC, keep the router that the kernel has chosen, unless the hop is forced.
   if (!hop || (hop->interface == interface_of(skb) && !hop->is_forced)) return TC_ACT_UNSPEC;
   return send_by(skb, hop, &meta);
 }
 
-#define TO_AGENT 64 // no action of tc
+#define TO_AGENT 64 // differs from every tc action
 
 SEC("tc") int ananta_leaving(struct __sk_buff *skb) {
   if (skb->mark == HANDLED) return TC_ACT_UNSPEC;
@@ -104,7 +103,7 @@ static __noinline int arrive(struct __sk_buff *skb, bool may_be_carried) {
     if (initiates) track_delivered(&packet);
     skb->mark = 0;
     bpf_skb_change_type(skb, PACKET_HOST);
-    return TC_ACT_OK; // a MUX on this server would take a packet to a floating VIP
+    return TC_ACT_OK; // skips later programs: a MUX on this server would intercept a packet to a floating VIP
   }
   int action = is_parsed && may_be_carried ? take_carried(skb, &packet) : TC_ACT_UNSPEC;
   if (action != TC_ACT_UNSPEC) return action;
@@ -112,7 +111,7 @@ static __noinline int arrive(struct __sk_buff *skb, bool may_be_carried) {
   return is_stray_reset(&packet) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }
 
-// It has two steps, because both together would not fit the stack of older kernels.
+// `take_reply` is not called from `arrive`, because both frames together would not fit the stack of older kernels.
 SEC("tc") int ananta_calling(struct __sk_buff *skb) {
   int action = arrive(skb, true);
   if (action != MAY_BE_REPLY) return action;

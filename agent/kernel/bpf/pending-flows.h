@@ -1,32 +1,32 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// *Pending flows*: inbound flows that the kernel has begun (connections.h), and that are no offloaded flows yet. Their
-// map also has notes about other flows with the ports of a backend.
+// *Pending flows*: inbound flows that the kernel has begun (connections.h) and the agent has not offloaded yet. Their
+// map also has entries for other flows that use a backend's ports, see `enum stage`.
 #pragma once
 #include "host-endpoints.h"
 #include "host-log.h"
 
 #define PENDING_SEEN 1000     // in units of 2^20 ns
 #define UDP_IDLE_SEEN 114500  // two minutes
-#define FIRST_BYTES_MAX 65535 // a backend may send them before the end of the handshake
+#define FIRST_BYTES_MAX 65535 // number of bytes that a backend may send before the handshake completes
 
 enum stage {
-  WITH_AGENT, // the agent gets the packets, without a limit
+  WITH_AGENT, // the agent gets the flow's packets, without a rate limit
   TAKEN,      // the backend has begun a flow with these ports, so the agent decides about a client that uses them
-  WITH_SNAT,  // the same, and the kernel has given it a SNAT port (host-outbound.h)
+  WITH_SNAT,  // as TAKEN, and the kernel has given the flow a SNAT port (host-outbound.h)
   UNLOGGED,   // first stage of pending flows: the agent learns of the flow with the client's next packet
-  HALF_OPEN,  // logged, and it has a token of its endpoint
+  HALF_OPEN,  // the SYN is logged, and has used a token of the endpoint's handshake limit (host-floods.h)
   LOGGED,
 };
 enum closed { CLIENT_CLOSED = 1, BACKEND_CLOSED = 2, BOTH_CLOSED = 3 };
-// See `struct seats`. The agent gets the client's segments of a connection that lacks one.
+// Whether a connection counts for `maxConnections` (`struct seats`). LACKS_SEAT: the agent gets the client's packets.
 enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 
-// `endpoint` has the flow's own port of the VIP. `client_port`: the backend may see another one. `closed`: a reset
-// counts for both sides. `is_answered`: the backend has sent its SYN-ACK. `index`,
-// `first_end`: of an outbound flow, its place among the calls and the `end_of` its first packet.
-// `kept_at`: place of its SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: it
-// has none. A carried flow has its client in `endpoint.at`, and the first byte of its SYN's timestamp.
+// `endpoint.port`: the flow's actual VIP port, even in a range. `client_port`: the backend may see another one.
+// `closed`: a reset counts for both sides. `is_answered`: the backend has sent its SYN-ACK. `index`, `first_end`: for
+// an outbound flow, its index in the SNAT table and the `end_of` its first packet. `kept_at`: index of its saved SYN
+// (host-returns.h). `number`: see `overflow_state.unlogged`; 0: none. A carried flow has its client's address in
+// `endpoint.at`, and the high byte of its SYN's timestamp in `timestamp_byte`.
 struct pending_flow {
   struct endpoint_key endpoint;
   __u32 begun, cookie, number;
@@ -44,8 +44,8 @@ struct pending_flow {
   };
 };
 
-// The key is that of packets from the backend. A connection whose SYN has named its backend also has an entry with the
-// key of packets from the wire, of which only `endpoint.at` is used.
+// Keyed like the packets from the backend. A connection whose SYN had a backend tag also has an entry under the key of
+// its packets from the wire, in which only `endpoint.at` is used.
 LRU_MAP(pending_flows, struct flow_key, struct pending_flow, 65536);
 
 static __always_inline bool is_same(const struct address *a, const struct address *b) {
@@ -56,8 +56,8 @@ static __always_inline bool is_of_tcp(const struct packet_meta *meta) {
   return (__u8)meta->key.protocol == IPPROTO_TCP;
 }
 
-// True while the kernel translates the flow: until the agent has decided on all flows of the second after its
-// beginning, and while it is late. Nobody else can serve a connection that the agent does not know.
+// True while the kernel translates the flow: until the agent has processed the log up to a second after the flow began,
+// and while the agent is late. An open UNLOGGED connection stays pending, because the agent does not know it.
 static __always_inline bool is_pending(const struct pending_flow *pending, const struct log_state *state, __u32 now) {
   if (pending->stage < UNLOGGED) return false;
   if (pending->stage == UNLOGGED && pending->endpoint.protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED)
@@ -75,7 +75,7 @@ static __always_inline bool is_of_client(const struct pending_flow *pending, con
 // True for the key of packets from a backend without an agent.
 static __always_inline bool is_of_carried(const struct flow_key *inside) { return inside->at.word[3] == CARRIER_LINK; }
 
-// Returns 0 if the flow's endpoint is gone. That of a carried flow has a second key, with its cookie.
+// Returns a pending flow's endpoint, or 0 if it is gone. The endpoint of a carried flow is also keyed by its cookie.
 static __always_inline struct endpoint *endpoint_of_flow(const struct served *served, const struct flow_key *inside,
                                                          const struct pending_flow *pending) {
   struct endpoint_key *key = room_for(FOR_ENDPOINT_KEY);
@@ -86,7 +86,7 @@ static __always_inline struct endpoint *endpoint_of_flow(const struct served *se
   return bpf_map_lookup_elem(&vip_endpoints, key);
 }
 
-// Notes a flow that the kernel does not translate.
+// Records that the agent handles the flow with this key.
 static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
   struct pending_flow *left = room_for(FOR_PENDING_FLOW);
   if (!left) return;
@@ -94,7 +94,7 @@ static __always_inline void leave_to_agent(const struct flow_key *inside, enum s
   bpf_map_update_elem(&pending_flows, inside, left, BPF_ANY);
 }
 
-// Decides whether a segment of an UNLOGGED connection is logged. From its claim on, the agent must learn of its end.
+// Begins to log an open UNLOGGED flow if `has_room`, or if the agent has claimed it and so must learn of its end.
 static __always_inline bool begins_log(struct pending_flow *pending, bool has_room) {
   struct overflow_state *gaps = only_value(&overflow_state);
   bool is_claimed = gaps && pending->number && (__s32)(gaps->claimed - pending->number) >= 0;
@@ -104,13 +104,13 @@ static __always_inline bool begins_log(struct pending_flow *pending, bool has_ro
   return true;
 }
 
-// True if a client's segment shows that its UNLOGGED connection is established. A flood does not know the number.
+// True if a client's segment shows that its UNLOGGED connection is established. A spoofer cannot guess the ACK number.
 static __always_inline bool is_established(const struct packet_meta *meta, const struct pending_flow *pending) {
   return pending->number ||
          (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
 }
 
-// Follows a packet of a flow that stays UNLOGGED.
+// Tracks the sequence numbers of a flow that stays UNLOGGED, and gives it a `number` once it is established.
 static __always_inline void follow_unlogged(const struct packet_meta *meta, struct pending_flow *pending,
                                             bool from_backend) {
   struct overflow_state *gaps = only_value(&overflow_state);
@@ -119,7 +119,7 @@ static __always_inline void follow_unlogged(const struct packet_meta *meta, stru
     pending->number = __sync_fetch_and_add(&gaps->unlogged, 1) + 1;
 }
 
-// Notes a FIN or a reset. A connection counts for its member's limit until the backend closes it. `endpoint` may be 0.
+// Records a FIN or a reset. A connection counts for `maxConnections` until the backend closes it. `endpoint` may be 0.
 static __always_inline void track_closed(struct pending_flow *pending, const struct endpoint *endpoint,
                                          enum closed by) {
   pending->closed |= by;
@@ -129,7 +129,7 @@ static __always_inline void track_closed(struct pending_flow *pending, const str
   if (endpoint) free_seat(endpoint);
 }
 
-// Notes the end of a connection that has outgrown its youth: a FIN of the backend, or a reset.
+// Records a backend's FIN, or a reset, for a connection that is no longer pending, and frees its `maxConnections` seat.
 static inline __noinline int track_late_end(const struct flow_key *inside) {
   struct served *served = only_value(&served_ports);
   struct pending_flow *pending = served ? bpf_map_lookup_elem(&pending_flows, inside) : 0;
@@ -138,7 +138,7 @@ static inline __noinline int track_late_end(const struct flow_key *inside) {
   return 0;
 }
 
-// The same for a client's reset of an offloaded flow. This server itself sends by the NIC at which it receives.
+// As `track_late_end`, for a client's reset of an offloaded flow. The server itself sends by the NIC where it receives.
 static inline __noinline int track_late_reset(struct __sk_buff *skb, const struct packet_meta *meta,
                                               const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);
@@ -152,18 +152,18 @@ static inline __noinline int track_late_reset(struct __sk_buff *skb, const struc
   return track_late_end(&inside);
 }
 
-// Notes what a backend's packet says about a flow from the port of an endpoint, if the kernel does not translate it.
+// Updates `pending_flows` for a backend's packet from an endpoint's port that the kernel does not translate.
 static inline __noinline int track_other_flow(const struct packet_meta *meta) {
   struct served *served = only_value(&served_ports);
   if (!served || !served->ports[meta->key.source_port]) return 0;
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (meta->tcp_flags & TCP_RST) {
     if (pending && pending->stage == WITH_AGENT)
-      bpf_map_delete_elem(&pending_flows, &meta->key); // it is untracked again
+      bpf_map_delete_elem(&pending_flows, &meta->key); // the rate limit for untracked flows applies again
     return 0;
   }
   bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
-  // A datagram may be a late answer, and a SYN-ACK may answer a flood.
+  // A datagram may be a late reply, so it changes no pending flow. A SYN-ACK may answer a flood, so it adds no entry.
   if (pending && pending->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
   bool is_change = begins ? !pending || pending->stage != TAKEN : !pending && !(meta->tcp_flags & TCP_SYN);
   if (is_change) leave_to_agent(&meta->key, begins ? TAKEN : WITH_AGENT);

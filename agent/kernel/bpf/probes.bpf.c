@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Programs that ask the kernel whether a helper accepts a flag (features.ts). They run once, on a test frame with an
+// Programs that test whether a BPF helper accepts a flag (features.ts). They run once, on a test frame with an
 // IPv6 header, and are never attached. Each returns 1 if the kernel accepts the flag.
 #include "../../../lib/linux/bpf/common.h"
 

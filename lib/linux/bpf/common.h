@@ -40,7 +40,7 @@
 #define TCP_OPTION_MSS 2
 #define TCP_OPTION_MSS_BYTES 4
 
-#define ICMP_HEADER_BYTES 8 // an error quotes a packet behind it
+#define ICMP_HEADER_BYTES 8 // in an ICMP error, the quoted packet follows this header
 #define ICMP_ECHO_ID 4      // offset
 #define ICMP_ECHO_REPLY 0
 #define ICMP_UNREACHABLE 3
@@ -75,7 +75,7 @@ static __always_inline bool is_path_error(__u8 type, bool is_ipv6) {
   return is_ipv6 ? type < ICMPV6_ECHO : type == ICMP_UNREACHABLE || type == ICMP_TIME_EXCEEDED;
 }
 
-// Returns 4 or 6 for the type in an Ethernet header; 0: it is not that of IP.
+// Returns the IP version (4 or 6) for an EtherType, or 0 if the frame is not IP.
 static __always_inline int family_of_type(__be16 type) {
   if (type == bpf_htons(ETH_P_IP)) return 4;
   return type == bpf_htons(ETH_P_IPV6) ? 6 : 0;
@@ -91,14 +91,14 @@ static __always_inline __u32 ip_header_bytes(bool is_ipv6) {
 #define PATH_TEST_PORT 46803          // a MUX's tests of the path
 #define RELAY_ID 0xa17a               // `lib/packet/relay-mark.ts`
 #define FASTPATH_ADDRESS 0xa9feff04   // `lib/dataplane/pinned-flows.ts`
-#define HOST_MESSAGE_PORT 46803       // at that address
+#define HOST_MESSAGE_PORT 46803       // UDP port of a host's messages to a MUX, at FASTPATH_ADDRESS
 #define HOST_PROBE_ADDRESS 0xa9feff05 // `lib/dataplane/host-probe.ts`
 #define HOST_PROBE_MAGIC 0x41485031
 #define HOST_PROBE 1
 #define HOST_ANSWER 2
 
 // Values of skb->mark. The program that reads one clears it.
-#define DELIVERED 0x41    // the agent, or a program in its place, sends the packet to a backend
+#define DELIVERED 0x41    // the agent or a host program is delivering the packet to a backend
 #define LIFTED 0x42       // a backend on a bridge has sent the packet, and it concerns a VIP (host-bridge.bpf.c)
 #define TO_OWN_AGENT 0x4d // a MUX sends the packet to the agent of its server (`exits.ts`)
 
@@ -117,7 +117,7 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
 
 // ---- the kernel's interface ----
 
-// Flags that older headers lack. `probes.bpf.c` asks whether the kernel knows them.
+// Helper flags that older kernel headers lack. `probes.bpf.c` tests whether the running kernel supports them.
 #define CHECKSUM_OF_IPV6 (1ULL << 7) // BPF_F_IPV6
 #define INNER_IS_IPV4 (1ULL << 7)    // BPF_F_ADJ_ROOM_DECAP_L3_IPV4
 #define INNER_IS_IPV6 (1ULL << 8)    // BPF_F_ADJ_ROOM_DECAP_L3_IPV6
@@ -144,7 +144,7 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
 // One value for each processor.
 #define PER_PROCESSOR(name, value) MAP(name, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, value, 1, 0)
 #define PROGRAM_ARRAY(name, entries) MAP(name, BPF_MAP_TYPE_PROG_ARRAY, __u32, __u32, entries, 0)
-// Places for `count` maps that the process creates when it needs them (`on-demand.ts`). They take no memory until then.
+// An array of `count` inner maps that the process creates on demand (`on-demand.ts`). They use no memory until then.
 // The value is an array, because Linux 6.1 refuses a map without BTF if the values of the template are structs.
 #define ON_DEMAND(name, count, kind, key_type, value_type, entries, flags)                    \
   const value_type *value_of_##name; /* clang describes the type only if a variable has it */ \
@@ -164,7 +164,7 @@ static __always_inline struct address mapped_ipv4(__be32 address) {
 #define SHARED_ON_DEMAND(name, count, value, entries) \
   ON_DEMAND(name, count, BPF_MAP_TYPE_ARRAY, __u32, value, entries, BPF_F_MMAPABLE)
 
-// Returns the value of an array that has only one. The verifier demands a test for null nevertheless.
+// Returns the value of a one-element array map. The look-up cannot fail, but the verifier demands a null check.
 static __always_inline void *only_value(void *array) {
   __u32 first = 0;
   return bpf_map_lookup_elem(array, &first);

@@ -18,9 +18,9 @@ struct sip {
   __u32 v0, v1, v2, v3;
 };
 
-// One round, on v0 to v3 in the registers 1 to 4. eBPF has no instruction that rotates. A product with 2^32 + 1, in
-// register 5, puts a word beside itself, and a shift then gives the rotation in the low half. clang needs 32
-// instructions for a round, and this has 20. The high halves of v1 and v3 must be 0, as after any 32-bit operation.
+// One SipHash round, on v0 to v3 in registers 1 to 4. eBPF has no rotate instruction. Multiplying by 2^32 + 1 (register
+// 5) copies a word into the high half, and a shift then leaves the rotation in the low half. That needs 20
+// instructions, and clang needs 32. The high halves of v1 and v3 must be 0, as after any 32-bit operation.
 #define SIP_ROUND                                                 \
   "w1 += w2; r2 *= r5; r2 >>= 27; w2 ^= w1; r1 *= r5; r1 >>= 16;" \
   "w3 += w4; r4 *= r5; r4 >>= 24; w4 ^= w3;"                      \
@@ -56,7 +56,7 @@ static __always_inline __u32 end_flow_hash(struct sip *s, int family, __u32 port
   return s->v1 ^ s->v3;
 }
 
-// `mixWords` in `lib/dataplane/flow-hash.ts`.
+// A fast, non-cryptographic hash of four words. It must equal `mixWords` in `lib/dataplane/flow-hash.ts`.
 static __always_inline __u32 mix_words(__u32 a, __u32 b, __u32 c, __u32 d) {
   __u32 h = (a ^ 0x9e3779b9) * 0x85ebca6b;
   h = (h ^ h >> 15 ^ b) * 0xc2b2ae35;

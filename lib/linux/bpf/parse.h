@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Reads the headers of a packet for the tc programs of MUX and host. `read_ip` takes one IP header, and `parse` goes on
-// to fragments and ports. Only the MUX's fast path has its own reader (`mux/kernel/bpf/mux-packet.h`).
+// Reads the headers of a packet for the tc programs of MUX and host. `read_ip` reads one IP header, and `parse` also
+// reads fragment headers and ports. Only the MUX's fast path has its own parser (`mux/kernel/bpf/mux-packet.h`).
 #pragma once
 #include "tunnel.h"
 
 enum access { BY_COPY, IN_PLACE };
 
-// `inner_family`: of the packet in the tunnel, 4 or 6; 0: there is none. The caller sets it from `read_tunnel`.
-// `id`: for IPv6 the bits of the flow label that have the backend tag on a SYN.
+// `inner_family`: IP version of the encapsulated packet, 4 or 6; 0: none. The caller sets it from `read_tunnel`.
+// `id`: the IPv4 identification, or the bits of the IPv6 flow label that carry the backend tag.
 struct ip {
   struct address source, destination;
   __u16 checksum, id, total_bytes;
@@ -17,8 +17,8 @@ struct ip {
   __u8 inner_family;
 };
 
-// Returns the place of a header in the packet, or a copy in `copy`; 0: the packet is too short. Reading in place
-// needs no function call. The first bytes of a packet are usually contiguous.
+// Returns a pointer to the header at offset `at`, in the packet or copied to `copy`; 0: the packet is too short.
+// IN_PLACE saves a helper call if the header is in the skb's linear data, as it usually is.
 static __always_inline const void *header_at(struct __sk_buff *skb, enum access access, __u32 at, void *copy,
                                              __u32 bytes) {
   if (access == IN_PLACE) {
@@ -70,7 +70,7 @@ static __always_inline const void *behind(struct __sk_buff *skb, const struct ip
   return header_at(skb, IN_PLACE, ETH_HLEN + ip->bytes + skipped, copy, bytes);
 }
 
-// True for neighbour discovery (RFC 4861), whose messages can be sent to a VIP, and for ICMPv6 without a type.
+// True for neighbour discovery (RFC 4861), which may be addressed to a VIP, and for ICMPv6 cut off before its type.
 static __always_inline bool is_discovery(struct __sk_buff *skb, const struct ip *ip) {
   __u8 type;
   if (!ip->is_ipv6 || ip->protocol != IPPROTO_ICMPV6) return false;
@@ -90,7 +90,7 @@ static __always_inline bool is_tunnel_error(struct __sk_buff *skb, const struct 
   __u8 type, protocol;
   __u16 port;
   __u32 at = ETH_HLEN + ip->bytes;
-  __u32 quoted = at + ICMP_HEADER_BYTES; // the quoted header is as long as the error's
+  __u32 quoted = at + ICMP_HEADER_BYTES; // the quoted IP header is as long as the error's own
   if (ip->protocol != (ip->is_ipv6 ? IPPROTO_ICMPV6 : IPPROTO_ICMP)) return false;
   if (bpf_skb_load_bytes(skb, at, &type, 1) ||
       bpf_skb_load_bytes(skb,
@@ -131,7 +131,7 @@ static __always_inline bool read_outer(struct __sk_buff *skb, enum access access
 
 struct packet {
   struct address source, destination;
-  __u32 transport, fragment_id; // offset; identification of the fragmented packet
+  __u32 transport, fragment_id; // offset of the transport header; IP identification for reassembly
   __u16 source_port, destination_port, echo_id;
   __u8 protocol, icmp_type;
   bool is_ipv6;

@@ -18,8 +18,8 @@
 #define TAG_FIELD_BITS 0x7fff
 #define TAG_BITS 0x3fff
 
-// Outer TTLs of a SYN that a host's kernel may return to its MUX, and of one that it returns. Each may lose 30 on its
-// way, and all other tunnel packets begin with at most 192 (`agent/dataplane/shared-address.ts`).
+// Initial outer TTLs that mark a SYN that the host may return to its MUX, and a SYN that is being returned. The network
+// may subtract up to 30. Other tunnel packets start with at most 192 (`agent/dataplane/shared-address.ts`).
 #define RETURNABLE_TTL 223
 #define RETURNED_TTL 255
 #define HOPS_OF_TUNNEL 30
@@ -44,12 +44,12 @@ static __always_inline bool is_tunnel_port(__u8 protocol, __u16 port) {
   return protocol == IPPROTO_UDP && port == bpf_htons(TUNNEL_PORT);
 }
 
-// True if a packet with these headers is addressed to a tunnel's end. ICMP errors may quote no more than that.
+// True if protocol and destination port are those of a tunnel packet. An ICMP error may quote no more than these.
 static __always_inline bool is_to_tunnel(__u8 protocol, __u16 port) {
   return is_ip_in_ip(protocol) || is_tunnel_port(protocol, port);
 }
 
-// Returns the family of the packet behind an IP-in-IP header, 4 or 6; 0: the header is none.
+// Returns the inner IP version (4 or 6) for an outer protocol number, or 0 if the protocol is not IP-in-IP.
 static __always_inline int family_in_ip(__u8 protocol) {
   if (protocol == IPPROTO_IPIP) return 4;
   return protocol == IPPROTO_IPV6 ? 6 : 0;
@@ -66,7 +66,7 @@ static __always_inline __u32 overhead_bytes(bool is_ipv6, bool is_udp) {
   return ip_header_bytes(is_ipv6) + (is_udp ? sizeof(struct gre_in_udp) : 0);
 }
 
-// Flags of `bpf_skb_adjust_room` by which the kernel can later cut a super-packet that has these outer headers.
+// Flags for `bpf_skb_adjust_room` that describe the outer headers, so that the kernel can still segment a GSO packet.
 static __always_inline __u64 room_flags(bool is_ipv6, bool is_udp) {
   return BPF_F_ADJ_ROOM_FIXED_GSO | (is_ipv6 ? BPF_F_ADJ_ROOM_ENCAP_L3_IPV6 : BPF_F_ADJ_ROOM_ENCAP_L3_IPV4) |
          (is_udp ? BPF_F_ADJ_ROOM_ENCAP_L4_UDP : 0);
@@ -86,7 +86,7 @@ static __always_inline __u32 outer_protocol(int family, bool is_udp) {
   return family == 4 ? IPPROTO_IPIP : IPPROTO_IPV6;
 }
 
-// The functions below write whole words, for little-endian machines.
+// The functions below write whole 32-bit words, and assume a little-endian CPU.
 
 static __always_inline void write_gre_in_udp(__u32 *udp, __u32 inner_bytes, int family, __u32 hash) {
   udp[0] = bpf_htons((__u16)hash | ENTROPY_PORT_FIRST) | (__u32)bpf_htons(TUNNEL_PORT) << 16;
@@ -114,7 +114,7 @@ static __always_inline void write_tunnel4(__u32 *outer, __u32 from, __u32 to, co
   if (is_udp) write_gre_in_udp(outer + 5, inner_bytes, family, hash);
 }
 
-// The same with an IPv6 header. `from` is in network order, and `to` in host order.
+// As `write_tunnel4`, with an outer IPv6 header. `from` is in network order, and `to` in host order.
 static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *from, const __u32 *to, const void *inner,
                                           int family, bool is_udp, __u32 hash) {
   __u32 inner_bytes = length_of(inner, family);
@@ -128,7 +128,7 @@ static __always_inline void write_tunnel6(__u32 *outer, const volatile __u32 *fr
   if (is_udp) write_gre_in_udp(outer + 10, inner_bytes, family, hash);
 }
 
-// Adds the backend tag on a SYN to outer headers that have just been written, and raises their TTL.
+// Adds a backend tag to headers that `write_tunnel4` or `write_tunnel6` has just written, and raises the TTL to `ttl`.
 static __always_inline void write_backend_tag(__u32 *outer, bool is_ipv6, __u16 tag, __u8 ttl) {
   __u32 raised = ttl - OUTER_TTL;
   if (is_ipv6) {

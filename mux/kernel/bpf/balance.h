@@ -1,29 +1,29 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Look-ups in the tables of the configuration: VIPs, ports, Maglev tables and members. The pipeline writes them
-// meanwhile.
+// Look-ups in the configuration tables: VIPs, ports, Maglev tables and members. The pipeline may write these tables
+// concurrently.
 //
-// Functions that are not static are verified once, and static ones for each call. But a call costs as much as two
-// look-ups. So the first probe of each search is inline, and the rest a call.
+// The verifier checks a global function once, and a static one at each call. But a call costs as much as two look-ups.
+// So the first probe of each hash table search is inlined, and a global function does the further probes.
 #pragma once
 #include "../../../lib/linux/bpf/flow-hash.h"
 #include "mux.h"
 
-// Longest searches.
+// Maximum numbers of probes in one hash table search.
 #define VIP_PROBES_MAX 32 // `mux/dataplane/kernel-vips.ts`
 #define PORT_PROBES_MAX 4 // `mux/dataplane/kernel-ports.ts`
 
 #define RANGE_SHIFT 3 // `lib/dataplane/layouts.ts`
 
-// Results of a look-up that has found nothing. UNSURE: only the pipeline can tell.
+// Results of a failed look-up. ABSENT: no such record exists. UNSURE: the packet must go to the pipeline.
 #define ABSENT (-1)
 #define UNSURE (-2)
 #define FURTHER (-3) // result of one probe: the search goes on
 
 static __always_inline __u64 joined(__u32 high, __u32 low) { return (__u64)high << 32 | low; }
 
-// The four words of an address in host order, in pairs as they lie in memory. IPv4 is ::ffff:a.b.c.d. Two numbers can
-// stay in registers, also in a call.
+// An address as four words in host order, paired as in memory. IPv4 is ::ffff:a.b.c.d. Two 64-bit numbers can stay in
+// registers, even as the arguments of a call.
 struct host_address {
   __u64 first, last;
 };
@@ -47,7 +47,7 @@ static __always_inline __u32 home_of_vip(struct host_address address) {
   return mix_words(word_of(address, 0), word_of(address, 1), word_of(address, 2), word_of(address, 3));
 }
 
-// Returns the record with this address if it lies at this place. 0: the search ends; FURTHER: it goes on.
+// Probes one index of `vip_addresses`. Returns the VIP as `find_vip` does, 0 if the index is free, or FURTHER.
 static __always_inline __s64 probe_vip(struct host_address address, __u32 index) {
   const struct vip_address *vip = record_at(&vip_addresses, index & vip_address_mask);
   __u32 id = usually(vip) ? READ_ONCE(vip->id) : 0;
@@ -57,7 +57,7 @@ static __always_inline __s64 probe_vip(struct host_address address, __u32 index)
   return usually(id != VIP_REMOVED) ? joined(vip->vip & ~(1u << 31), id) : FURTHER;
 }
 
-// As `find_vip`, for rare cases.
+// As `find_vip`, but not inlined.
 __noinline __s64 search_vip(__u64 first, __u64 last) {
   struct host_address address = {first, last};
   __u32 home = home_of_vip(address);
@@ -75,7 +75,7 @@ static __always_inline __u64 find_vip(struct host_address address) {
   return rarely(vip == FURTHER) ? search_vip(address.first, address.last) : vip;
 }
 
-// `wanted`: id and key of a `struct port`.
+// Probes one bucket. `wanted`: `id` and `key` of a `struct port`. Returns as `search_port`, or FURTHER.
 static __always_inline __s64 probe_port(__u64 wanted, __u32 index) {
   struct port_bucket *bucket = record_at(&port_buckets, index & port_bucket_mask);
   if (rarely(!bucket)) return UNSURE;
@@ -86,7 +86,7 @@ static __always_inline __s64 probe_port(__u64 wanted, __u32 index) {
     if (left <= 0) break;
     if (port[0] != wanted) continue;
     __s64 owner = port[1];
-    return usually(port[0] == wanted) ? owner : UNSURE; // the pipeline may have used the record again meanwhile
+    return usually(port[0] == wanted) ? owner : UNSURE; // the pipeline may have reused the record meanwhile
   }
   return rarely(bucket->spilled) ? FURTHER : ABSENT;
 }
@@ -102,13 +102,13 @@ __noinline __s64 search_port(__u32 id, __u32 key) {
   return UNSURE;
 }
 
-// The same, for frequent searches.
+// As `search_port`, with the first probe inlined for the hot path.
 static __always_inline __s64 find_port(__u32 id, __u32 key) {
   __s64 owner = probe_port(joined(key, id), mix_words(0, 0, id, key));
   return rarely(owner == FURTHER) ? search_port(id, key) : owner;
 }
 
-// What a VIP does with a port. `owner`: the bits of a `struct owner`; ABSENT or UNSURE: `kind` means nothing.
+// The owner of a VIP's port. `owner`: the bits of a `struct owner`, or ABSENT or UNSURE, for which `kind` is invalid.
 struct service {
   enum port_kind kind;
   __s64 owner;
@@ -148,7 +148,7 @@ static __always_inline struct backend backend_of(__u32 member, __u32 protocol) {
   return (struct backend){record->dip, protocol == IPPROTO_TCP ? record->generations[0] : record->generations[1]};
 }
 
-// Returns the index in `dips` to which the flow of a member still goes; negative: its binding is stale.
+// Returns the index in `dips` for a flow's binding; negative: the binding is stale, or the member has no host.
 static __always_inline __s32 dip_of(struct binding binding, __u32 protocol) {
   struct backend backend = backend_of(binding.member, protocol);
   return usually(backend.generation == binding.generation) ? backend.dip : ABSENT;

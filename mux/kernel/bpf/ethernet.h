@@ -14,7 +14,7 @@ static __always_inline struct macs read_macs(const void *eth) {
   return (struct macs){{word[0], word[1], word[2]}};
 }
 
-// Swaps destination and source. For little-endian machines, as are all that Node supports.
+// Swaps destination and source. Assumes a little-endian CPU.
 static __always_inline struct macs reversed(struct macs macs) {
   const __u32 *word = macs.word;
   return (struct macs){{word[1] >> 16 | word[2] << 16, word[2] >> 16 | word[0] << 16, word[0] >> 16 | word[1] << 16}};

@@ -4,9 +4,9 @@
 // encapsulating program therefore removes its outer header again. In production the constant is 0, and the kernel omits
 // this code.
 //
-// The identification of an IPv4 packet says how many low bits of its source address change with each repetition. The
-// flow label of an IPv6 packet says the same of its source's network. The bits take all their values in a scattered
-// order, so that one packet stands for many flows.
+// The IPv4 identification of the test packet is the number of low source address bits that change with each repetition.
+// In IPv6, the flow label does the same for the source's network prefix. The bits go through all their values in a
+// scattered order, so that one packet simulates many flows.
 #pragma once
 #include "ethernet.h"
 #include "../../../lib/linux/bpf/tunnel.h"

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// A program is *alone* while its process is late or has ended. It then forwards by the last tables, and decides what it
-// would else leave to the pipeline:
+// A program is *alone* while its process is late (has not run for half a second) or has ended. It then forwards by the
+// last tables, and makes the decisions that it normally leaves to the pipeline:
 //
-// - A SYN for the ports of a flow goes to the flow's member while the flow may be open, or while that member takes new
-//   connections. Else it moves the flow to the pool's choice, and so does a datagram whose DIP is gone.
-// - Packets of captures and connections from other VIPs are forwarded like others, without capture and FastPath.
+// - A SYN with the five-tuple of an existing flow goes to that flow's member while the flow may be open, or while the
+//   member accepts new connections. Otherwise the flow moves to the selected member, as does UDP whose DIP is gone.
+// - Captured packets and connections from other VIPs are forwarded normally, without capture and FastPath.
 //
-// Only pools that dispatch tell which members take new connections. In the others, a SYN therefore moves a handshake or
-// a half-closed connection whose slot has a new owner.
+// Only pools with DISPATCHES record which members accept new connections. In other pools, a SYN therefore moves a
+// half-open or half-closed connection whose Maglev slot has a new owner.
 #pragma once
 #include "mux-decision.h"
 #include "mux-former.h"
 
-// The flow that has a packet's ports already, if one `exists`.
+// The earlier flow with the same five-tuple as a packet, if one `exists`.
 struct holder {
   struct binding binding;
   bool exists, may_be_open, has_successor, was_returned;
@@ -30,7 +30,7 @@ static __always_inline struct holder holder_of(const struct flow *flow, bool has
   return (struct holder){binding_in(state), true, has_opened && !(state & CLOSED), state & HAS_SUCCESSOR};
 }
 
-// Returns the choice for the holder's member instead of `chosen`, unless the flow is to move.
+// Returns a decision that keeps the packet at the holder's member, or `chosen` if the flow should move.
 static __always_inline struct decision keep(const struct flow *flow, struct holder holder, struct decision chosen) {
   if (!holder.exists || holder.binding.member == chosen.binding.member) return chosen;
   __s32 dip = dip_of(holder.binding, flow->protocol);
@@ -43,14 +43,14 @@ static __always_inline struct decision keep(const struct flow *flow, struct hold
   return (struct decision){dip, chosen.role, load ? load->tag | (chosen.tag & MAY_RETURN) : NO_TAG, holder.binding};
 }
 
-// Changes the pool's choice for a packet whose flow may have to move. `entry`: that of the flow, or 0.
+// Settles a decision with the role MOVES: keeps the flow at its member or moves it. `entry`: the flow's entry, or 0.
 __noinline int choose_alone(const struct flow *flow, struct flow_entry *entry, struct decision *decision) {
   if (!flow || !decision) return 0;
   __u64 before = entry ? state_of(entry) : 0;
   struct holder holder = holder_of(flow, entry, before);
   *decision = keep(flow, holder, *decision);
   bool stays = holder.exists && holder.binding.member == decision->binding.member;
-  decision->role = entry ? REOPENS : holder.was_returned && stays ? RETURNS : BEGINS; // the mark of a return stays
+  decision->role = entry ? REOPENS : holder.was_returned && stays ? RETURNS : BEGINS; // RETURNS keeps IS_RETURNED
   if (entry && !move_entry(entry, before, decision->binding)) *decision = for_pipeline();
   return 0;
 }

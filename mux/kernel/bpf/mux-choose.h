@@ -1,52 +1,52 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // Finds the DIP of a packet, as `mux/dataplane/dip-selector.ts` does and from the same tables. `choose`, at the end of
-// this file, is the whole decision for both families and both hooks. Usual packets pass it without a call.
+// this file, is the whole decision for both families and both hooks. The hot path makes no function call.
 //
 //   SNAT range          -> its DIP, without any state
 //   rule, inbound NAT   -> the flow table, the pending flows, then the stick and Maglev tables, or the port's DIP
 //   nothing             -> dropped
 //
-// A flow that the program begins is *pending*. The pipeline reads later about its SYN and its second packet, gives it
-// an entry, and hands it over. No packet of it reaches the pipeline.
+// A flow that the program begins is *pending*. The pipeline later reads the reports of its SYN and its second packet,
+// creates an entry, and offloads the flow (HANDED_OVER). The pipeline gets none of the packets themselves.
 //
 // Invariants
-// (C1) An entry of the flow table comes before a pending flow.
-// (C2) A single packet takes no room from trusted flows. Unless it is a SYN, the pipeline does not hear of it.
+// (C1) An entry of the flow table takes precedence over a pending flow.
+// (C2) A single packet never evicts a trusted flow. It is not reported to the pipeline, unless it is a SYN.
 // (C3) The pipeline gets the packets that may move a flow to another DIP, or that need an answer. See also
 //      `mux-alone.h`.
-// (C4) Tables in the middle of a change drop no packet.
-// (C5) With least connections, a SYN for the ports of an open connection or handshake stays with its member, if that
-//      is ready. So SYNs that a flood repeats do not reach the pipeline.
-// (C6) In a flood, a flow goes without state only if its next packets find the same DIP: the tables have nothing about
-//      its ports, and it goes to the owner of its slot. Least connections rests meanwhile.
+// (C4) No packet is dropped for a missing rule or DIP while the pipeline is changing the tables.
+// (C5) With least connections, a SYN with the five-tuple of an open or half-open connection stays with that member, if
+//      the member is READY. So SYNs that a flood repeats do not reach the pipeline.
+// (C6) In a flood, a flow is forwarded without state only if its next packets will find the same DIP: no table has its
+//      five-tuple, and it goes to the owner of its Maglev slot. Least connections is suspended meanwhile.
 #pragma once
 #include "mux-alone.h"
 #include "mux-floods.h"
 #include "mux-sticky.h"
 
-// Both are false for a program that is alone, since only the pipeline captures and redirects.
+// This and `is_capturing` are false without the process (`is_alone`), which does all FastPath redirects and captures.
 static __always_inline bool is_from_vip(const struct flow *flow, bool is_alone) {
   return rarely(find_vip(flow->source)) && !is_alone;
 }
 
 static __always_inline bool is_capturing(bool is_alone) { return rarely(shared.is_capturing) && !is_alone; }
 
-// True for packets that are for the pipeline unless their flow has been handed over. A capture of a VIP has its
-// outbound packets, too.
+// True for path tests and, during a capture, for packets from a VIP, because a VIP's capture includes its outbound
+// packets. The pipeline gets both kinds, unless their flow is offloaded.
 static __always_inline bool is_awaited(const struct flow *flow, bool is_alone) {
   if (rarely((__u16)flow->ports == PATH_TEST_PORT) && flow->protocol == IPPROTO_UDP) return true;
   return is_capturing(is_alone) && search_vip(flow->source.first, flow->source.last);
 }
 
-// `first`, `last`: of the VIP.
+// True if this MUX announces the VIP. `first`, `last`: the halves of its `struct host_address`.
 __noinline int is_announced(__u64 first, __u64 last) {
   struct address vip;
   for (int at = 0; at < 4; at++) vip.word[at] = bpf_htonl(word_of((struct host_address){first, last}, at));
   return is_listed_vip(&vip);
 }
 
-// Drops the packet, unless its VIP is not announced: its address may then still serve another purpose here.
+// Drops the packet, unless its VIP is not announced: this server may then use the address for something else.
 static __always_inline struct decision refuse(const struct flow *flow, enum drop_reason reason, enum role role,
                                               bool is_alone) {
   bool is_sure = !READ_ONCE(shared.is_changing) && !is_capturing(is_alone); // (C4)
@@ -54,7 +54,7 @@ static __always_inline struct decision refuse(const struct flow *flow, enum drop
                       role);
 }
 
-// `decision.dip`: index in `dips`, ABSENT or UNSURE.
+// Returns `decision`, or a drop with the reason NO_DIP if its `dip` is ABSENT.
 static __always_inline struct decision or_refuse(const struct flow *flow, struct decision decision, bool is_alone) {
   return rarely(decision.dip == ABSENT) ? refuse(flow, NO_DIP, decision.role, is_alone) : decision;
 }
@@ -65,7 +65,7 @@ static __always_inline struct decision to_closed_port(const struct flow *flow, _
   return shared.relay_credit > 0 ? without_flow(UNSURE, RELAYED) : refuse(flow, NO_RULE, STATELESS, is_alone);
 }
 
-// Picks a member of the rule's pool. `is_open`: the flow has begun elsewhere. `open_at`, `counts`: see `dispatch`.
+// Picks a member of the rule's pool. `is_open`: the packet is in mid-stream. `open_at`, `counts`: see `dispatch`.
 static __always_inline struct pick pick_member(const struct flow *flow, bool is_open, __s32 open_at, bool counts) {
   const struct pool *pool = pool_of(flow);
   if (rarely(!pool)) return (struct pick){UNSURE};
@@ -91,7 +91,7 @@ static __always_inline struct decision in_mid_stream(const struct flow *flow, bo
   return or_refuse(flow, without_flow(dip, MID_STREAM), is_alone);
 }
 
-// Returns the binding for a new flow. Its `dip` may be ABSENT.
+// Selects the member and the DIP for a new flow. The result's `dip` may be ABSENT or UNSURE.
 static __always_inline struct decision bind(const struct flow *flow, __s32 open_at, bool counts) {
   if (rarely(flow->kind == NAT_PORT))
     return (struct decision){find_dip(target_of(flow)), BEGINS, NO_TAG, {PINNED, target_of(flow)}};
@@ -101,22 +101,22 @@ static __always_inline struct decision bind(const struct flow *flow, __s32 open_
   return (struct decision){backend.dip, BEGINS, pick.tag, {pick.member, backend.generation}};
 }
 
-// True if a flow that begins in a flood needs state nevertheless (C6). Segments of unknown connections are dropped
-// while a rule is moved, or left to a former process. Samples give an entry to busy flows of datagrams.
+// True if a flow needs state even in a flood (C6): it bypasses its slot's owner, or its next segments would be dropped
+// (IS_MOVED) or left to the previous process. A sample of datagrams gets state too, so that busy flows get an entry.
 static __always_inline bool needs_state(const struct flow *flow, __s32 tag) {
   if (rarely(tag > 0 && (tag & TAG_FIELD_BITS) != TO_OWNER)) return true;
   if (rarely(has_flag(flow, IS_MOVED)) || rarely(shared.defers)) return true;
   return is_flood_sample(flow->queue) && !is_first(flow);
 }
 
-// True if a flow cannot go on as chosen unless the pipeline moves it (C3).
+// True if `decision` sends an existing flow to another DIP or member, and only the pipeline may move the flow (C3).
 static __always_inline bool would_move(const struct flow *flow, const struct former *former, struct decision decision) {
   bool differs =
       decision.dip != former->dip || (flow->kind == RULE_PORT && decision.binding.member != former->binding.member);
   return former->dip >= 0 && differs && (decision.dip < 0 || !may_move(flow, former->marks));
 }
 
-// Decides about a packet that does not simply follow its entry. With a constant `former`, most of this falls away.
+// Decides about a packet that its entry alone cannot forward. If `former` is a constant, clang removes most of this.
 static __always_inline struct decision choose_after(const struct former *former, const struct flow *flow,
                                                     struct vip *vip, bool is_alone) {
   bool is_syn = is_first(flow), is_of_rule = flow->kind == RULE_PORT;
@@ -131,7 +131,7 @@ static __always_inline struct decision choose_after(const struct former *former,
   if (is_capturing(is_alone)) return for_pipeline();
   if (!is_syn && former->dip >= 0) return (struct decision){former->dip, CONTINUES, NO_TAG, former->binding};
 
-  // The packet begins a flow, perhaps with the ports of a former one (C5).
+  // The packet begins a flow, which may reuse the five-tuple of an earlier one (C5).
   bool is_in_flood = is_flooded(vip, flow->queue) && former->dip == UNSEEN;
   bool counts = has_flag(flow, COUNTS) && !is_in_flood && !(former->dip == UNSEEN && vip->rest_ms);
   struct decision decision = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
@@ -144,20 +144,20 @@ static __always_inline struct decision choose_after(const struct former *former,
   return or_refuse(flow, decision, is_alone);
 }
 
-// Results of the calls for a flow that the tables know. They would not fit the stack of older kernels.
+// Per-CPU results of `read_former` and `choose_again`. They would not fit the stack of older kernels.
 struct recall {
   struct former former;
   struct decision decision;
 };
 PER_PROCESSOR(recalls, struct recall);
 
-// `choose_after` as a call.
+// As `choose_after`, but not inlined.
 __noinline int choose_again(const struct flow *flow, struct vip *vip, __u32 is_alone, struct recall *recall) {
   if (flow && vip && recall) recall->decision = choose_after(&recall->former, flow, vip, is_alone);
   return 0;
 }
 
-// Decides about a packet whose flow has this entry, or may be pending if `entry` is 0. `flow` lies in memory.
+// Decides about a packet whose flow has this entry, or may be pending if `entry` is 0. `flow` is the per-CPU copy.
 static __always_inline struct decision choose_for_seen(const struct flow *flow, struct flow_entry *entry,
                                                        struct vip *vip, bool is_alone) {
   struct recall *recall = only_value(&recalls);
@@ -168,8 +168,8 @@ static __always_inline struct decision choose_for_seen(const struct flow *flow, 
   return recall->decision;
 }
 
-// Fills the VIP, the owner of the port and the place of a flow that `read_packet` has read. Returns the VIP's slot, or
-// UNSURE if the packet is not for the program.
+// Sets the VIP, the port's owner and the table hash of a flow that `read_packet` has parsed. Returns the VIP's slot, or
+// UNSURE if the program cannot handle the packet.
 static __always_inline __s32 locate(struct flow *flow) {
   __u64 vip = usually(shared.balances) ? find_vip(flow->destination) : 0;
   if (rarely(!vip)) return UNSURE;
@@ -194,7 +194,7 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
     return or_refuse(flow, without_flow(find_dip(target_of(flow)), STATELESS), is_alone);
   }
 
-  // Most packets simply follow their entry.
+  // Hot path: the flow is offloaded, and its entry names the member.
   struct flow_entry *entry = find_entry(flow);
   __u64 state = entry ? state_of(entry) : 0;
   bool is_handed_over = state & HANDED_OVER && !is_first(flow);
@@ -208,7 +208,7 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
     }
   }
 
-  // The others need the flow hash. Most of them belong to no flow that the tables know.
+  // All other packets need the flow hash. Most of them have neither an entry nor a pending flow.
   if (is_awaited(flow, is_alone) && !is_handed_over) return for_pipeline();
   bool may_be_seen = entry || may_be_pending(flow->table_hash);
   add_hashes(flow);

@@ -4,20 +4,20 @@
 #pragma once
 #include "mux-dispatch.h"
 
-#define DROP(reason) (-8 - (reason)) // stands for the DIP of a packet that is dropped
+#define DROP(reason) (-8 - (reason)) // encodes a drop reason in `decision.dip`, and decodes it
 
-// What a packet means for its flow. The roles from FLOODS on leave a trace (`mux-remember.h`).
+// The effect of a packet on its flow. For the roles from FLOODS on, `mux-remember.h` updates counters or state.
 enum role {
   STATELESS,
-  RELAYED,    // its port has no owner, and the pipeline gets it
-  MID_STREAM, // a segment of a connection that the tables lack
-  MOVES,      // it may move its flow, and `choose_alone` has the last word
-  FLOODS,     // it would begin a flow, but its VIP is flooded
+  RELAYED,    // goes to a port without an owner; the pipeline may relay it to another MUX
+  MID_STREAM, // a segment other than the SYN of an unknown connection
+  MOVES,      // may move its flow to another member; `choose_alone` decides
+  FLOODS,     // would begin a flow, but gets no state because its VIP is flooded
   BEGINS,
-  REOPENS,   // a SYN for the ports of a flow
+  REOPENS,   // a SYN with the five-tuple of an existing flow
   RETURNS,   // a SYN that comes back from a host
-  CONTINUES, // a further packet of a flow that has not been handed over
-  CHANGES,   // it ends the handshake of a flow that has been handed over, or the flow itself
+  CONTINUES, // a later packet of a flow that is not offloaded yet
+  CHANGES,   // completes the handshake of an offloaded flow, or closes that flow
 };
 
 // `dip`: index in `dips`; UNSURE: the packet is for the pipeline; or DROP. `tag`: as in `struct pick`. Only roles from

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The choice among the candidates for a TCP connection, and the counting of connections. `mux/dataplane/dispatch/` is
-// the reference, and explains both. Processors count without a lock: the hosts' reports make up for a lost addition.
+// Selects one of a Maglev slot's candidates for a TCP connection, and counts connections. `mux/dataplane/dispatch/` is
+// the reference, and explains both. CPUs count without a lock: the hosts' reports correct lost updates.
 #pragma once
 #include "balance.h"
 #include "mux-packet.h"
@@ -10,18 +10,18 @@
 #define WINDOW_SLOTS 32
 #define FULL_SHARE 256
 #define FIRST_BYTES_MAX 65535 // `mux/dataplane/handshakes.ts`
-#define MAY_RETURN 0x10000    // beside a note: the SYN gets `RETURNABLE_TTL`
+#define MAY_RETURN 0x10000    // flag added to a backend tag: the SYN gets `RETURNABLE_TTL`
 
 enum rank { READY, WARMING, AVOIDED };
 
-// A walk over the candidates. `seen`: the last different members. The verifier does not follow values in a map, so it
-// needs few steps for the loops.
+// State of a search through the candidates. `seen`: the last distinct members. It is kept in a map because the verifier
+// does not track values there, and so checks the loops in few steps.
 struct search {
   __u32 hash, rule_bit, counts;
   __s32 seen[CANDIDATES_MAX - 1], best;
   enum rank rank;
   __u32 left, connections, weight;
-  bool has_passed; // see `next_candidate`
+  bool has_passed; // `next_candidate` has passed the member that refused the SYN
 };
 PER_PROCESSOR(searches, struct search);
 
@@ -31,7 +31,7 @@ static __always_inline bool is_avoided(const struct load *load, __u32 rule_bit) 
   return load->avoided >> (rule_bit - 1) & 1;
 }
 
-// `hash`: that of the flow's slot.
+// Ranks a member for a flow with this `slot_hash`. In slow start, the member is READY only for its share of hashes.
 static __always_inline enum rank rank_of(const struct load *load, __u32 hash, __u32 rule_bit) {
   if (rarely(is_avoided(load, rule_bit))) return AVOIDED;
   if (usually(load->share == FULL_SHARE)) return READY;
@@ -43,7 +43,7 @@ static __always_inline void begin_search(struct search *search, const struct poo
   search->left = pool->candidates;
 }
 
-// True if the search meets the member for the first time.
+// Adds the member to `seen`. Returns false if it is there already.
 static __always_inline bool meets(struct search *search, __s32 member) {
   __s32 *seen = search->seen;
   if (member == seen[0] || member == seen[1] || member == seen[2]) return false;
@@ -98,7 +98,7 @@ static __always_inline struct cached_syn *cached_syn_at(__u32 table_hash) {
   return record_at(&syn_cache, table_hash & (SYN_CACHE_SIZE - 1));
 }
 
-// Returns 0 if the flow with this place has no record.
+// Returns the SYN cache entry of the flow with this table hash, or 0.
 static __always_inline struct cached_syn *find_cached_syn(__u32 table_hash) {
   struct cached_syn *cached = cached_syn_at(table_hash);
   return cached && cached->table_hash == table_hash && cached->stage != FREE ? cached : 0;
@@ -115,8 +115,8 @@ struct pick {
   __s32 member, tag;
 };
 
-// Picks the member for a SYN to a rule that dispatches. `owner`: that of its slot. `open_at`: the member of
-// an open connection with the SYN's ports, or ABSENT. `counts`: by least connections.
+// Picks the member for a SYN to a rule with DISPATCHES. `owner`: the owner of its Maglev slot. `open_at`: the member of
+// an open connection with the same five-tuple, or ABSENT. `counts`: use least connections.
 static __always_inline struct pick dispatch(const struct flow *flow, const struct pool *pool, __s32 owner,
                                             __s32 open_at, bool counts) {
   if (counts && !cached_syn_at(flow->table_hash)) return (struct pick){UNSURE}; // the array has not grown yet
@@ -138,7 +138,7 @@ static __always_inline void decrease(__u32 *count) {
   if (before) *count = before - 1;
 }
 
-// Counts a SYN that has been forwarded. It displaces any other record, except that of a rival's handshake.
+// Counts and caches a forwarded SYN. Only another rival evicts a half-open entry with `is_rival`.
 static __always_inline void count_syn(struct cached_syn syn) {
   struct cached_syn *cached = cached_syn_at(syn.table_hash);
   struct load *load = load_of(syn.member);
@@ -150,7 +150,7 @@ static __always_inline void count_syn(struct cached_syn syn) {
   load->half_open++;
 }
 
-// Counts another segment. One of a former connection with these ports says nothing about a handshake.
+// Updates the counts for a segment other than a SYN. A late segment of an earlier connection completes no handshake.
 static __always_inline void count_segment(const struct flow *flow, __u32 member) {
   bool ends = is_last(flow);
   struct cached_syn *cached = find_cached_syn(flow->table_hash);

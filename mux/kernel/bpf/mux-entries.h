@@ -9,7 +9,7 @@
 #define EACH_BYTE 0x0101010101010101ull
 #define TAG_TOPS 0x0080808080808080ull // the highest bit of each tag in a group's word
 
-// Returns a flow's source in 64 bits: `clientHigh` and `clientLow` in `flow-index.ts`.
+// Compresses a source address to 64 bits, like `clientHigh` and `clientLow` in `flow-index.ts`.
 static __always_inline __u64 client_of(struct host_address source) {
   __u64 last = joined(word_of(source, 2), word_of(source, 3));
   if (!source.first) return last;
@@ -29,23 +29,23 @@ static __always_inline __u64 tags_of(__u32 group) {
   return usually(tags) ? READ_ONCE(*tags) : 0;
 }
 
-// Returns the highest bit of each tag that equals the flow's. Further bits may be set above the lowest one.
+// Returns a mask with the high bit of each tag that equals the flow's. Only the lowest set bit is surely a match.
 static __always_inline __u64 matching(__u64 tags, __u32 table_hash) {
   __u64 difference = tags ^ (((table_hash & 0xfff) * 255 >> 12) + 1) * EACH_BYTE;
   return (difference - EACH_BYTE) & ~difference & TAG_TOPS;
 }
 
-// True if an entry of this place may have found no room in the group.
+// True if an entry with this table hash may have overflowed from this group into another.
 static __always_inline bool has_overflowed(__u64 tags, __u32 table_hash) { return tags >> 56 >> (table_hash & 7) & 1; }
 
-// Returns the index in its group of the entry that the lowest bit of `matches` stands for.
+// Returns the index in its group of the entry for the lowest set bit of `matches`.
 static __always_inline __u32 first_match(__u64 matches) {
   return ((matches & -matches) >> 7) * 0x0001020304050607 >> 56;
 }
 
 // Returns 0 if there is no such group or entry.
 static __always_inline struct flow_entry *entry_in(struct flow_group *group, __u64 index) {
-  asm volatile("" : "+r"(index)); // the verifier must see the test of this very register
+  asm volatile("" : "+r"(index)); // else clang may bounds-check a copy, which the verifier rejects
   return usually(group) && usually(index < ENTRIES_IN_GROUP) ? &group->entries[index] : 0;
 }
 
@@ -80,14 +80,14 @@ __noinline int search_entry(__u64 client, __u64 service, __u32 protocol, __u32 t
   return ABSENT;
 }
 
-// As `find_entry`, for rare cases.
+// As `find_entry`, without the inlined first probe.
 static __always_inline struct flow_entry *entry_of(const struct flow *flow) {
   __u32 found = search_entry(flow->client, joined(flow->vip_id, flow->ports), flow->protocol, flow->table_hash);
   return entry_in(record_at(&flow_entries, found / 8), found % 8);
 }
 
-// Returns 0 if the flow has no entry, which the tags mostly tell alone. While a queue finds entries, it reads a group's
-// first ones together with their tags, so that it waits for memory only once.
+// Returns the flow's entry, or 0; the tags alone detect most misses. After a hit on this queue, the group's entries are
+// prefetched, so that the cache misses for tags and entries overlap.
 static __always_inline struct flow_entry *find_entry(const struct flow *flow) {
   __u32 table_hash = flow->table_hash, at = group_of(table_hash);
   struct flow_group *group = record_at(&flow_entries, at);
@@ -116,7 +116,7 @@ static __always_inline struct binding binding_in(__u64 state) {
   return (struct binding){state & MEMBER_BITS, state >> 32};
 }
 
-// Opens an entry for another member. `before`: its state. False: someone else has changed that.
+// Binds an entry to `to`, and clears CLOSED and HAS_SUCCESSOR. Returns false if its state is no longer `before`.
 static __always_inline bool move_entry(struct flow_entry *entry, __u64 before, struct binding to) {
   __u32 kept = before & (CLASS_BITS << CLASS_SHIFT | HANDED_OVER | HAS_OPENED);
   return __sync_val_compare_and_swap((__u64 *)&entry->member, before, joined(to.generation, kept | to.member)) ==

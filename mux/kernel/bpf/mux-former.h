@@ -1,40 +1,40 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Where the former packets of a flow have gone, as its entry or its pending flow says.
+// Looks up where the earlier packets of a flow went, in its entry or its pending flow.
 #pragma once
 #include "mux-dispatch.h"
 #include "mux-entries.h"
 #include "mux-pending.h"
 
-#define UNSEEN (-4) // beside ABSENT and UNSURE: the tables have never heard of the flow
+#define UNSEEN (-4) // a look-up result like ABSENT and UNSURE: the flow has no entry and is not pending
 #define MARKS (CLOSED | HANDED_OVER | HAS_SUCCESSOR)
 
-// `dip`: index in `dips`; or UNSEEN; or ABSENT, if the flow may begin anew; or UNSURE. `marks`: those of an entry.
+// `dip`: index in `dips`; or UNSEEN; or ABSENT, if the flow may begin anew; or UNSURE. `marks`: the entry's MARKS.
 struct former {
   __s32 dip;
   struct binding binding;
   __u32 marks;
-  bool is_open; // its client has not closed it, and it has no successor
+  bool is_open; // the client has not closed the flow, and no later SYN has gone to another member
 };
 
-// With least connections, a client that uses its port again mostly gets another member. If it has closed the former
-// connection, the program itself moves the entry.
+// True if the program may move an entry without the pipeline: the client has closed the earlier connection, and the
+// rule uses least connections, where a client that reuses its port usually gets another member.
 static __always_inline bool may_move(const struct flow *flow, __u32 marks) {
   return has_flag(flow, COUNTS) && marks & CLOSED && marks & HANDED_OVER;
 }
 
-// Returns the newest connection with the flow's ports if its rule counts them, and else 0.
+// Returns the flow's SYN cache entry if its rule uses least connections, and else 0.
 static __always_inline const struct cached_syn *cached_syn_of(const struct flow *flow) {
   return has_flag(flow, COUNTS) ? find_cached_syn(flow->table_hash) : 0;
 }
 
-// True if no handshake with the flow's ports is under way, and none has gone to another member than this one.
+// True unless the SYN cache has this five-tuple as half-open, or at another member than `member`.
 static __always_inline bool is_settled(const struct flow *flow, __u32 member) {
   const struct cached_syn *cached = cached_syn_of(flow);
   return !cached || (usually(cached->stage == OPEN) && usually(cached->member == member));
 }
 
-// Gives the entry to a newer handshake if the packet completes that one. Returns false if the entry stays.
+// Moves the entry to the member of a newer handshake if the packet completes that handshake. Returns true if it moved.
 static __always_inline bool yield_to(const struct cached_syn *rival, const struct flow *flow,
                                      struct flow_entry *entry) {
   if (rival->stage != HALF_OPEN || flow->sequence != rival->sequence + 1 || is_first(flow)) return false;
@@ -43,7 +43,7 @@ static __always_inline bool yield_to(const struct cached_syn *rival, const struc
   return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to);
 }
 
-// A stale entry may need an answer, and one with a successor or a rival may move. They are for the pipeline.
+// Returns UNSURE for a stale entry, which may need a reply, and for one that may move to a newer connection's member.
 static __always_inline struct former former_of_entry(const struct flow *flow, struct flow_entry *entry) {
   const struct cached_syn *cached = cached_syn_of(flow);
   bool has_rival = cached && cached->member != (entry->member & MEMBER_BITS) && !yield_to(cached, flow, entry);
@@ -54,7 +54,7 @@ static __always_inline struct former former_of_entry(const struct flow *flow, st
   return (struct former){dip, binding, state & MARKS, !(state & (CLOSED | HAS_SUCCESSOR))};
 }
 
-// A pending flow that is closed gives way to a SYN if its report was lost.
+// A SYN replaces a closed pending flow after REPORT_MS, when the report of that flow counts as lost.
 static __always_inline struct former former_of_pending(const struct flow *flow) {
   struct pending_flow pending = {};
   if (!find_pending(flow, &pending)) return (struct former){UNSEEN};
@@ -67,8 +67,8 @@ static __always_inline struct former former_of_pending(const struct flow *flow) 
   return (struct former){dip, binding, 0, !(pending.member & IS_CLOSED)};
 }
 
-// Fills `former`. An entry comes before a pending flow. The function is not static, so that the verifier does not
-// follow each case through the decision.
+// Fills `former` from the entry if there is one, else from the pending flow. The function is global, so that the
+// verifier does not check the rest of the decision once for each case.
 __noinline int read_former(const struct flow *flow, struct flow_entry *entry, struct former *former) {
   if (flow && former) *former = entry ? former_of_entry(flow, entry) : former_of_pending(flow);
   return 0;

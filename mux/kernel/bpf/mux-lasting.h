@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Each tc program of a MUX ends with its process, and has a *lasting* twin behind it (`lasting-filters.ts`). The twin
-// handles the packets that its program has not seen, and so goes on at the instant at which the process ends.
+// Each tc program of a MUX is detached when its process ends. A *lasting* twin runs after it and stays attached
+// (`lasting-filters.ts`). The twin handles the packets that the first program has not seen, so it takes over at once.
 //
-// A processor takes a packet through all programs of a hook before the next one, so one note for each hook suffices.
-// The note has the packet's length, because it stays if other software takes the packet, or there is no twin yet.
+// A CPU runs all programs of a hook on one packet before the next, so one per-CPU marker for each hook suffices. The
+// marker is the packet's length, because a stale one remains if other software consumes the packet or no twin exists.
 #pragma once
 #include "mux.h"
 
@@ -16,7 +16,7 @@ struct passed {
 };
 PER_PROCESSOR(passed, struct passed);
 
-// Returns `action`, and tells the twin if the packet goes on to it.
+// Returns `action`. If the packet continues to the twin, marks it as seen, so that the twin skips it.
 static __always_inline int track_passed(const struct __sk_buff *skb, enum hook hook, int action) {
   struct passed *last = action == TC_ACT_UNSPEC ? only_value(&passed) : 0;
   if (last) last->bytes[hook] = skb->len;
@@ -29,7 +29,7 @@ static __always_inline bool has_expired(void) {
   return !shared.alive;
 }
 
-// True if the twin leaves the packet alone.
+// True if the twin must skip the packet: the first program has seen it, or the tables have expired.
 static __always_inline bool is_skipped(const struct __sk_buff *skb, enum hook hook) {
   struct passed *last = only_value(&passed);
   if (!last) return false;

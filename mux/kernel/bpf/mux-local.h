@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Packets between a MUX and its own server. A switch never sends a frame back to where it came from, so these programs
-// do it in its place.
+// Packets between a MUX and its own server. A switch never sends a frame back to the port that it came from, so these
+// programs loop such frames back themselves.
 //
 //   ananta_hairpin  the MUX's interface, egress   frame to the own hardware address        -> ingress
 //                                                 ARP or neighbour discovery about a VIP   -> network, and ingress
 //                                                 marked frame of the MUX                  -> the agent's interface
 //   ananta_to_vip   `ananta-vips`, egress         packet to a VIP -> frame to the own hardware address
 //
-// With `layer2` the server therefore learns from the MUX's answer that a VIP has its own hardware address, and forgets
-// it as it forgets any neighbour.
+// With `layer2`, the server thus learns from the MUX's ARP or NDP reply that the VIP is at the server's own MAC
+// address. That neighbour entry expires like any other.
 #pragma once
 #include "mux-lasting.h"
 #include "mux-neighbours.h"
@@ -36,8 +36,8 @@ static __always_inline bool is_to_vip(struct __sk_buff *skb) {
 
 static __always_inline int hairpin(struct __sk_buff *skb) {
   if (skb->vlan_present) return TC_ACT_UNSPEC;
-  // A frame that has arrived here could circle. It is turned only if the server has routed it to a VIP, as kube-proxy
-  // does with the answer of another node's pod to an egress address. The MUX takes that, and each round costs TTL.
+  // A frame received on this interface could loop. It is hairpinned only if the server has routed it to a VIP, as
+  // kube-proxy does with a remote pod's reply to an egress address. The MUX consumes those, and each round costs TTL.
   bool has_arrived = skb->ingress_ifindex == skb->ifindex;
   struct {
     __u16 to[3], from[3], type;
@@ -62,7 +62,7 @@ SEC("tc") int ananta_last_out(struct __sk_buff *skb) {
   return is_skipped(skb, AT_EGRESS) ? TC_ACT_UNSPEC : hairpin(skb);
 }
 
-// The packet passes the egress of the MUX's interface, where a Host Agent expects the calls of its server.
+// Redirects a packet for a VIP to the egress of the MUX's interface, where a Host Agent sees its server's connections.
 SEC("tc") int ananta_to_vip(struct __sk_buff *skb) {
   __u32 ethernet[4];
   write_ethernet(ethernet, shared.macs, skb->protocol == bpf_htons(ETH_P_IP) ? 4 : 6);

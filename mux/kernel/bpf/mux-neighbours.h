@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Answers ARP and neighbour discovery for the VIPs that this MUX holds on a local network. Probes, and questions that
-// get no answer here, reach the process (`lib/linux/network/address-responder.ts`).
+// Answers ARP and neighbour discovery for the VIPs that this MUX holds on a local network. Duplicate address probes,
+// and requests that get no reply here, reach the process (`lib/linux/network/address-responder.ts`).
 //
-// (N1) Another server's announcement of a VIP ends the answers for it, until the process has run again.
-// (N2) A program that is alone also broadcasts each answer. A MUX that has taken the VIP over then announces it, so an
-//      announcement that was lost is made up for.
+// (N1) When another server announces a VIP, the program stops answering for that VIP until the process has run again.
+// (N2) While the process is late or has ended, each reply is also broadcast. A MUX that has taken over the VIP then
+//      announces it again, which repairs a lost announcement.
 #pragma once
 #include "mux.h"
 
@@ -60,18 +60,18 @@ static __always_inline bool is_same_mac(const struct mac *a, const struct mac *b
   return !((a->half[0] ^ b->half[0]) | (a->half[1] ^ b->half[1]) | (a->half[2] ^ b->half[2]));
 }
 
-// Returns the VIP's entry if the program answers for it. `claimant`: sender of an announcement; null: it is a question.
+// Returns the VIP's entry if the program should reply. `claimant`: sender of an announcement, or null for a request.
 static __always_inline struct held_vip *to_answer(const struct held_key *key, const struct mac *claimant,
                                                   bool is_orphan) {
   struct held_vip *held = bpf_map_lookup_elem(&held_vips, key);
   if (!held) return 0;
   if (!claimant) return held->claimed == shared.alive ? 0 : held;
-  // The announcements of this server arrive here, too. Those after the end of the process are its successor's.
+  // This server's own announcements arrive here, too. After the process has ended, they come from the next process.
   if (is_orphan || !is_same_mac(claimant, &held->mac)) held->claimed = shared.alive; // (N1)
   return 0;
 }
 
-// Sends the answer that the packet has become.
+// Sends the reply that the caller has written into `skb`, and returns the action.
 static __always_inline int send_answer(struct __sk_buff *skb, const struct mac *to, const struct mac *own,
                                        bool is_alone) {
   struct mac everybody = {{0xffff, 0xffff, 0xffff}};
@@ -82,7 +82,7 @@ static __always_inline int send_answer(struct __sk_buff *skb, const struct mac *
   return bpf_redirect(skb->ifindex, is_same_mac(to, own) ? BPF_F_INGRESS : 0);
 }
 
-// Both return the action. `is_orphan`: the process has ended.
+// This and `answer_solicitation` return the tc action. `is_orphan`: the process has ended.
 static __noinline int answer_arp(struct __sk_buff *skb, bool is_orphan) {
   struct arp arp;
   if (bpf_skb_load_bytes(skb, ETH_HLEN, &arp, sizeof arp)) return TC_ACT_UNSPEC;

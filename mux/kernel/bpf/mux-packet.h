@@ -1,31 +1,31 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // Reads the packets that the programs of a MUX forward by themselves: whole TCP segments and UDP datagrams without IP
-// options or extension headers. Every packet passes here, so this reader is apart from `lib/linux/bpf/parse.h`.
+// options or extension headers. Every packet passes here, so this parser is separate from `lib/linux/bpf/parse.h`.
 #pragma once
 #include "balance.h"
 
 #define INVERSE_OF_FFFF 0xfffefffefffeffffull // modulo 2^64
 
-// A packet and its flow, in host order. `read_packet` fills what the headers say, `locate` what the tables say, and
-// `choose` the hashes. All other steps only read it, and return their results. Calls get a `copy_of` it, so that it can
-// stay in registers.
+// A packet and its flow, in host order. `read_packet` sets the fields from the headers, `locate` those from the tables,
+// and `choose` the hashes. All other steps only read it. Functions that are not inlined get a `copy_of` it, so that the
+// original can stay in registers.
 struct flow {
   struct host_address source, destination;
-  __u64 client; // the source, as the flow table has it
+  __u64 client; // the source address compressed to 64 bits, see `client_of`
   __u64 owner;  // the bits of a `struct owner`
   __u32 kind;   // `enum port_kind` of the owner; 0: the port has none
   __u32 ports, protocol, vip_id;
-  __u32 table_hash;      // in the tables of flows
+  __u32 table_hash;      // index hash for the flow table, the pending flows and the SYN cache
   __u32 hash, slot_hash; // of the five-tuple, and of the fields that select the Maglev slot
   __u32 sequence, queue;
   __u16 family, tcp_flags;
 };
 
-// A flow in memory, which would not fit the stack of older kernels.
+// Per-CPU storage for a flow, which would not fit the stack of older kernels.
 PER_PROCESSOR(flows, struct flow);
 
-// Returns the flow in memory, for a call; never 0 in fact. A flow that lies there already stays as it is.
+// Copies the flow to the per-CPU storage, where it may be already, and returns the copy; never 0 in practice.
 static __always_inline const struct flow *copy_of(const struct flow *flow) {
   struct flow *copy = only_value(&flows);
   if (copy) *copy = *flow;
@@ -109,9 +109,9 @@ static __always_inline struct inner read_packet(const void *ip, const void *end,
   return usually(inner.bytes <= available) ? inner : (struct inner){};
 }
 
-// True if the checksum is only that of the pseudo header: a virtual NIC has left it to hardware that does not exist.
-// XDP does not report this state. The sums are then equal modulo 0xffff, and only multiples of a number give a small
-// product with its inverse.
+// True if the checksum field has only the pseudo header's sum: a virtual NIC has offloaded the rest to no hardware. XDP
+// does not report this state. `sum` is then a multiple of 0xffff, and only those give a small product with
+// INVERSE_OF_FFFF, which saves a division.
 static __always_inline bool is_unfinished(const struct flow *flow, struct inner inner) {
   __u64 sum = flow->protocol + inner.bytes - ip_header_bytes(flow->family == 6) + bpf_ntohs(~inner.checksum);
   for (int at = flow->family == 4 ? 3 : 0; at < 4; at++)
@@ -127,13 +127,13 @@ static __always_inline __u32 hash_in_family(const struct flow *flow, __u32 distr
   return end_flow_hash(&s, family, bpf_htonl(flow->ports), flow->protocol, distribution);
 }
 
-// Returns the hash for a distribution. The long one of IPv6 is worth no inline copy.
+// Returns the flow hash for a distribution. Not inlined, because the code for IPv6 is long.
 __noinline __u32 hash_of(const struct flow *flow, __u32 distribution) {
   if (!flow) return 0;
   return flow->family == 4 ? hash_in_family(flow, distribution, 4) : hash_in_family(flow, distribution, 6);
 }
 
-// Fills both hashes of a flow whose owner is known.
+// Sets `hash` and `slot_hash`. `flow->owner` must be set.
 static __always_inline void add_hashes(struct flow *flow) {
   __u32 distribution = of_owner(flow, distribution);
   flow->hash = flow->family == 4 ? hash_in_family(flow, BY_FIVE_TUPLE, 4) : hash_of(copy_of(flow), BY_FIVE_TUPLE);

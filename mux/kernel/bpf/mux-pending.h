@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Pending flows: those that the program has begun, and that the pipeline has not handed over yet. A first packet writes
-// one cache line of a table that never grows, and displaces the oldest flow there. A flood therefore costs no memory.
+// Pending flows: those that the program has begun and the pipeline has not offloaded yet. A first packet writes one
+// cache line of a table that never grows, and evicts the oldest flow in that bucket. A flood therefore costs no memory.
 //
-// Each bucket has a word of *tags*: the highest byte of the place of each of its flows. The tags fit a cache, so a
-// flood need not wait for the buckets.
+// Each bucket has a word of *tags*: the highest byte of the table hash of each of its flows. The tags fit the CPU
+// cache, so a look-up that misses, as in a flood, need not read the bucket from main memory.
 //
-// A flow is known by 64 bits: its place, and its flow hash. Processors write without a lock, so the hash is mixed with
-// the other words, and a record of two writers matches no flow. `mux/dataplane/pending-flows.ts` is the other side.
+// A flow is identified by 64 bits: its table hash and its flow hash. CPUs write without a lock, so `check` mixes the
+// flow hash with the other words, and a torn record matches no flow. See also `mux/dataplane/pending-flows.ts`.
 #pragma once
 #include "mux-packet.h"
 
 #define REPORT_MS 1000 // time after which a report counts as lost; far below the lifetimes of flows
 #define UNTRUSTED 0    // index in `shared.lifetimes`
 
-// Marks in `pending.member`, beside the member or PINNED, and the idle class.
-#define IS_CONFIRMED (1 << 28) // it has had a second packet; `seen` is the time of its last report
-#define IS_CLOSED (1 << 30)    // its client has sent a FIN or a reset
-#define IS_RETURNED (1u << 31) // its SYN has come back from another member (`mux-returns.h`)
+// Flags in `pending_flow.member`. Its other bits hold the member or PINNED, and the idle class.
+#define IS_CONFIRMED (1 << 28) // the flow has had a second packet; `seen` is the time of its last report
+#define IS_CLOSED (1 << 30)    // the client has sent a FIN or a reset
+#define IS_RETURNED (1u << 31) // another member has refused the flow's SYN (`mux-returns.h`)
 
 static __always_inline __u32 check_of(const struct flow *flow, const struct pending_flow *pending) {
   return flow->hash ^ shared.pending_epoch ^ pending->member ^ rotated(pending->generation, 16);
@@ -36,21 +36,21 @@ static __always_inline __s32 *pending_tags_at(__u32 table_hash) {
 
 static __always_inline __u32 pending_tag_of(__u32 table_hash) { return table_hash >> 24; }
 
-// False if no pending flow has this place. The test finds a zero among the low three bytes of a word.
+// False if no pending flow has this table hash. The bit trick finds a zero among the low three bytes of a word.
 static __always_inline bool may_be_pending(__u32 table_hash) {
   const __s32 *tags = pending_tags_at(table_hash);
   __u32 difference = (usually(tags) ? *tags : 0) ^ pending_tag_of(table_hash) * 0x010101;
   return rarely((difference - 0x010101) & ~difference & 0x808080);
 }
 
-// As in the flow table, a single datagram lingers for the idle time of its rule.
+// Returns the lifetime in ms. As in the flow table, even a single datagram is kept for its rule's idle timeout.
 static __always_inline __u32 lifetime_of(const struct pending_flow *pending, __u32 protocol) {
   __u32 idle = shared.lifetimes[pending->member >> CLASS_SHIFT & CLASS_BITS];
   __u32 untrusted = shared.lifetimes[UNTRUSTED];
   return pending->member & IS_CONFIRMED || (protocol != IPPROTO_TCP && idle > untrusted) ? idle : untrusted;
 }
 
-// Copies the flow's record, and returns true if it has one that lives.
+// Copies the flow's record to `found`. Returns true if the record is intact and has not expired.
 static __always_inline bool find_pending(const struct flow *flow, struct pending_flow *found) {
   __u32 table_hash = flow->table_hash;
   struct pending_bucket *bucket = pending_bucket_at(table_hash);
@@ -67,7 +67,7 @@ static __always_inline struct binding binding_of(const struct pending_flow *pend
   return (struct binding){pending->member & (PINNED | MEMBER_BITS), pending->generation};
 }
 
-// The newest flow comes first. The others move back, up to the flow's own record or the end.
+// Stores the flow at the front of its bucket. That replaces the flow's own older record, or else evicts the last one.
 static __always_inline void put_pending_first(__u32 table_hash, const struct pending_flow *pending) {
   struct pending_bucket *bucket = pending_bucket_at(table_hash);
   __s32 *tags = pending_tags_at(table_hash);

@@ -5,9 +5,9 @@
 #pragma once
 #include "balance.h"
 
-#define PATH_TEST_MAGIC 0x616e616e // its first bytes, see `mux/routing/path-test-packets.ts`
+#define PATH_TEST_MAGIC 0x616e616e // first payload bytes of a path test, see `mux/routing/path-test-packets.ts`
 
-// The port is an ephemeral one, so a reply to any client on this server may have it.
+// True for a datagram from another MUX. PEER_PORT alone is no proof: any local client may get it as an ephemeral port.
 static __always_inline bool is_of_peer(struct __sk_buff *skb, const struct ip *ip) {
   struct udphdr copy;
   const struct udphdr *udp = ip->protocol == IPPROTO_UDP ? behind(skb, ip, 0, &copy, sizeof copy) : 0;
@@ -17,7 +17,7 @@ static __always_inline bool is_of_peer(struct __sk_buff *skb, const struct ip *i
   return magic && *magic == bpf_htonl(PATH_TEST_MAGIC);
 }
 
-// True for IP-in-IP of other software, such as Calico. That may have the mark of a relay by chance.
+// True for IP-in-IP of other software, such as Calico, even if its IP identification happens to equal RELAY_ID.
 static __always_inline bool is_foreign_tunnel(struct __sk_buff *skb, const struct ip *ip) {
   int family = family_in_ip(ip->protocol);
   struct ip inner;
@@ -25,7 +25,7 @@ static __always_inline bool is_foreign_tunnel(struct __sk_buff *skb, const struc
   if (!read_ip(skb, IN_PLACE, ETH_HLEN + ip->bytes, family == 6, &inner)) return true;
   struct address to = inner.destination;
   if ((family == 4 && is_message_address(to.word[3])) || is_listed_vip(&to)) return false;
-  // Peers also relay for VIPs that this MUX does not announce. Without the kernel's tables, only the mark tells.
+  // Peers also relay for VIPs that this MUX does not announce. Without the BPF tables, only RELAY_ID identifies those.
   if (!shared.balances) return !has_relay_mark(ip);
   struct host_address vip = in_host_order(to.word);
   return !search_vip(vip.first, vip.last);
@@ -46,7 +46,7 @@ __noinline int receiver_of(struct __sk_buff *skb) {
   if (!ip.is_whole) return KERNEL;
   if (is_of_peer(skb, &ip)) return PIPELINE;
   if (!is_of_tunnels(skb, &ip)) return KERNEL;
-  if (ip.protocol == IPPROTO_ICMP || ip.protocol == IPPROTO_ICMPV6) return BOTH; // others have tunnels, too
+  if (ip.protocol == IPPROTO_ICMP || ip.protocol == IPPROTO_ICMPV6) return BOTH; // the error may be about any tunnel
   enum receiver receiver = had_ttl(ip.ttl, RETURNED_TTL) ? NEXT_MEMBER : PIPELINE;
   if (*what == SHARED && receiver == PIPELINE && !is_meant_for_mux(skb, &ip)) return KERNEL;
   return is_foreign_tunnel(skb, &ip) ? KERNEL : receiver;

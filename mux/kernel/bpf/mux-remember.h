@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Stores, counts and reports what a forwarded packet means for its flow.
+// Updates flow state and counters after a packet is forwarded, and reports the changes to the pipeline.
 #pragma once
 #include "mux-decision.h"
 #include "mux-entries.h"
@@ -27,7 +27,7 @@ static __always_inline void report(const struct flow *flow, struct binding bindi
   publish(count);
 }
 
-// A further packet of a flow that has not been handed over. The pending flow limits the rate of reports. Returns true
+// Records a later packet of a flow that is not offloaded yet, and reports it at most once in REPORT_MS. Returns true
 // for the second packet of a pending flow.
 static __always_inline bool confirm(const struct flow *flow, struct binding binding, bool is_alone) {
   struct pending_flow pending = {};
@@ -43,7 +43,7 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
       if (closes)
         store_pending(flow, binding, marks);
       else if (is_alone)
-        put_pending_first(flow->table_hash, &pending); // nobody gives it an entry
+        put_pending_first(flow->table_hash, &pending); // delays eviction: no process will create an entry
       return false;
     }
   }
@@ -52,14 +52,14 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
   return is_own && !(pending.member & IS_CONFIRMED);
 }
 
-// A SYN to the member of a closed flow opens it again. The pipeline clears and sets this mark, too, but it may be late,
-// and a report may be lost.
+// Clears the closed flag when a SYN goes to a closed flow's member. The pipeline clears and sets CLOSED too, but it may
+// be late, and a report may be lost.
 static __always_inline void mark_reopened(const struct flow *flow, struct flow_entry *entry, struct binding binding) {
   if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
     __sync_fetch_and_and(&entry->member, ~CLOSED);
   struct pending_flow pending = {};
   bool is_closed = find_pending(flow, &pending) && pending.member & IS_CLOSED;
-  // The mark of a return counts even after the pending flow's end, until a SYN goes to another member.
+  // IS_RETURNED stays valid even after the pending flow has expired, until a SYN goes to another member.
   bool has_moved = binding_of(&pending).member != binding.member;
   if (is_closed || (pending.member & IS_RETURNED && has_moved))
     store_pending(flow, binding, has_moved ? 0 : pending.member & IS_RETURNED);
@@ -75,7 +75,7 @@ __noinline int count_connection(const struct flow *flow, __u32 member, __u32 gen
   return 0;
 }
 
-// Returns as `confirm`.
+// Updates the flow's state by the packet's role, and reports it. Returns true for a pending flow's second packet.
 __noinline int store_and_report(const struct flow *flow, enum role role, __u32 member, __u32 generation,
                                 __u32 is_alone) {
   if (!flow) return false;
@@ -86,7 +86,7 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
   if (role == BEGINS || role == RETURNS) store_pending(flow, binding, role == RETURNS ? IS_RETURNED : 0);
   if (role == REOPENS) mark_reopened(flow, entry, binding);
   if (role < CONTINUES) {
-    if (flow->protocol == IPPROTO_TCP) report(flow, binding, BEGUN, false); // (C2); a SYN extends no life
+    if (flow->protocol == IPPROTO_TCP) report(flow, binding, BEGUN, false); // a SYN renews no idle timeout
     return false;
   }
   if (is_last(flow)) {
@@ -96,7 +96,7 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
   return role == CONTINUES && confirm(flow, binding, is_alone);
 }
 
-// `vip`: the record of this queue.
+// Records a forwarded packet according to its role. `vip`: the VIP's record for this queue.
 static __always_inline void remember(const struct flow *flow, struct decision decision, struct vip *vip,
                                      bool is_alone) {
   if (usually(decision.role < FLOODS)) return;

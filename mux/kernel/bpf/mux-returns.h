@@ -3,19 +3,19 @@
 // A SYN that a member has refused comes back from its host's kernel (`agent/kernel/bpf/host-returns.h`). The tc program
 // sends it to the next candidate of its Maglev slot, and after the last one to the first. No process takes part.
 //
-// A host returns a SYN so only once for each member. Whoever gets it again leaves the refusal to its agent, and that to
-// this MUX's process (`mux/dataplane/dispatch/returned-syns.ts`). Only the processes make a MUX avoid a member.
+// A host's kernel returns a SYN only once per member. If the member refuses it again, the host's agent tells this MUX's
+// process (`mux/dataplane/dispatch/returned-syns.ts`). Only that path makes a MUX avoid a member.
 //
-// (B1) A SYN is at one member at a time: only the host to which its flow leads can return it. A flow without state
-//      leads to the owner of its slot.
-// (B2) The flow's entry moves with the SYN if it leads to the refuser, which has no connection with these ports. An
-//      entry of another member stays until the handshake ends, as for any SYN.
-// (B3) The flow becomes pending again, with a mark. Reports of two processors have no order, so `new-flows.ts` skips
-//      those that name another member.
+// (B1) A SYN is at one member at a time: only the host of the flow's current member can return it. For a flow without
+//      state, that member is the owner of its Maglev slot.
+// (B2) The flow's entry moves with the SYN if it names the refusing member, which has no connection with this
+//      five-tuple. An entry that names another member stays until the handshake completes, as for any SYN.
+// (B3) The flow becomes pending again, with IS_RETURNED. Reports from different CPUs are unordered, so `new-flows.ts`
+//      then skips those that name another member.
 #pragma once
 #include "mux-route.h"
 
-// The outer headers of a returned SYN. New ones take their place, so the next member must need the same.
+// The outer headers of a returned SYN. They are overwritten in place, so the next member must use the same format.
 struct return_tunnel {
   struct host_address host;
   struct inner inner;
@@ -33,7 +33,7 @@ static __always_inline bool is_at(const struct dip *dip, struct host_address hos
   return joined(word[1], word[0]) == host.first && joined(word[3], word[2]) == host.last;
 }
 
-// True if a candidate can get the SYN.
+// True if the member is not avoided, has a usable next hop, and uses the same tunnel format as the returned SYN.
 __noinline int can_take(const struct flow *flow, const struct return_tunnel *tunnel, int member) {
   const struct load *load = load_of(member);
   const struct dip *dip = dip_of_member(member);
@@ -74,8 +74,8 @@ __noinline int next_candidate(const struct flow *flow, const struct return_tunne
   return search->best;
 }
 
-// Returns the member that has got the SYN last; negative: none. A SYN that has left no state has gone to the owner of
-// its slot, in a flood. `entry`: that of the flow, or 0.
+// Returns the member to which the SYN was last sent; negative: none. A SYN without state was sent in a flood, and so to
+// the owner of its slot. `entry`: the flow's entry, or 0.
 __noinline int last_member(const struct flow *flow, const struct flow_entry *entry) {
   if (!flow) return ABSENT;
   const struct cached_syn *cached = has_flag(flow, COUNTS) ? find_cached_syn(flow->table_hash) : 0;
@@ -111,7 +111,7 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   return true;
 }
 
-// Fills the tunnel, and a flow that has only its queue. The packet's headers are contiguous. Returns as `locate`.
+// Parses a returned SYN into `tunnel` and `flow`. Its headers must be in the linear data. Returns as `locate`.
 __noinline int read_return(struct __sk_buff *skb, struct flow *flow, struct return_tunnel *tunnel) {
   struct ip outer;
   if (!flow || !tunnel || !read_outer(skb, IN_PLACE, &outer)) return UNSURE;

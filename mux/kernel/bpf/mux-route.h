@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Follows a choice: finds the next hop, and counts the packet. All hooks share these functions.
+// Applies a decision of `choose`: finds the next hop, and counts the packet. XDP and tc share these functions.
 #pragma once
 #include "mux-choose.h"
 #include "mux-remember.h"
@@ -8,8 +8,8 @@
 // UNKNOWN: the program does not handle the packet, and has counted nothing.
 enum verdict { UNKNOWN, FORWARDED, DROPPED };
 
-// How a packet has arrived. `segment_bytes`: size of the pieces of a super-packet; 0: it is none. `hop_kinds`: those
-// that the program can take. `is_alone`: see `mux-alone.h`.
+// How a packet has arrived. `segment_bytes`: GSO segment size; 0: not a GSO packet. `hop_kinds`: the kinds of next hop
+// to which this hook can send. `is_alone`: see `mux-alone.h`.
 struct arrival {
   __u32 segment_bytes, segments, hop_kinds;
   bool is_alone;
@@ -29,7 +29,7 @@ static __always_inline struct vip *vip_of(const struct flow *flow, __s32 slot) {
   return usually(slot >= 0) ? record_at(&vips, of_queue(flow->queue, slot)) : 0;
 }
 
-// Stores a packet for the sketch of heavy hitters. `first`, `last`: of its source.
+// Stores a sample for the heavy-hitter sketch. `index`: the queue. `first`, `last`: the halves of the source address.
 __noinline int sample(__u32 index, __u32 vip_id, __u64 first, __u64 last) {
   struct queue *queue = queue_at(index);
   struct sample *sample = record_at(&samples, index * SAMPLES + (queue->samples & (SAMPLES - 1)));
@@ -40,7 +40,7 @@ __noinline int sample(__u32 index, __u32 vip_id, __u64 first, __u64 last) {
   return 0;
 }
 
-// The IP packets into which a super-packet is cut.
+// Packets and bytes on the wire: each segment of a GSO packet counts as one IP packet.
 struct traffic {
   __u32 packets, bytes;
 };
@@ -81,7 +81,7 @@ static __always_inline const struct hop *hop_of(const struct dip *dip, __u32 has
   return usually(route) ? &route->hops[hash & (HOPS - 1)] : 0;
 }
 
-// The pipeline gets watched packets, and those that do not fit the path to their host.
+// Returns the packet's target, and counts and records the packet. The pipeline gets captured and oversized packets.
 static __always_inline struct target apply_decision(const struct flow *flow, struct decision decision, struct vip *vip,
                                                     struct inner inner, struct arrival from) {
   struct traffic traffic = {from.segments, inner.bytes + (from.segments - 1) * inner.header_bytes};

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // Reads the stick table, in which the pipeline keeps the member of each sticky client. `mux/dataplane/stick-table.ts`
-// is the other side.
+// is the TypeScript side.
 #pragma once
 #include "mux-dispatch.h"
 
 static __always_inline __u32 sticky_word(__u32 member, __u32 tag) { return 1u << 31 | (tag & 0x1ff) << 22 | member; }
 
-// Returns the member of an entry if it takes new flows of the pool, and else ABSENT.
+// Returns the member in a `sticky_word` if it still has that tag and accepts new flows of the pool, and else ABSENT.
 __noinline int member_of_client(__u32 word, __u32 pool_id) {
   __u32 member = word & MEMBER_BITS;
   const struct load *load = load_of(member);
@@ -27,13 +27,13 @@ static __always_inline int search_clients(__u32 index, __u32 hash, __u32 pool_id
   return ABSENT;
 }
 
-// Returns the member at which a client stays, ABSENT or UNSURE. `hash`: that of its slot.
+// Returns the member of a sticky client, ABSENT or UNSURE. `hash`: the flow's `slot_hash`.
 __noinline int sticky_member(__u32 hash, __u32 pool_id) {
   __s32 member = search_clients(hash, hash, pool_id);
   return member == ABSENT ? search_clients(hash >> 16, hash, pool_id) : member;
 }
 
-// Picks the member of a sticky client. Slow start does not apply to it, and redispatch does.
+// Picks a sticky client's member, or ABSENT if that member is avoided. Slow start does not apply, but redispatch does.
 static __always_inline struct pick stay_at(const struct flow *flow, const struct pool *pool, __s32 member,
                                            __s32 owner) {
   const struct load *load = load_of(member);
@@ -41,7 +41,7 @@ static __always_inline struct pick stay_at(const struct flow *flow, const struct
   return (struct pick){member, (member == owner ? TO_OWNER : load->tag) | (pool->candidates > 1 ? MAY_RETURN : 0)};
 }
 
-// True if the packet must name its DIP, because a host with several members cannot repeat the choice by the hash.
+// True if the packet needs a backend tag, because a host cannot derive a sticky client's member from the hash.
 static __always_inline bool names_dip(const struct flow *flow) {
   return rarely(has_flag(flow, STICKS)) && (flow->protocol == IPPROTO_UDP || is_first(flow));
 }

@@ -18,7 +18,7 @@ static __always_inline bool is_listed_vip(const struct address *address) {
   return what && *what == ALL;
 }
 
-// True for packets of tunnels, among the packets to this server's own address.
+// True if a packet to this server's own address is a tunnel packet, or an ICMP error about one.
 static __always_inline bool is_of_tunnels(struct __sk_buff *skb, const struct ip *ip) {
   struct udphdr copy;
   const struct udphdr *udp = behind(skb, ip, 0, &copy, sizeof copy);
