@@ -19,7 +19,7 @@ export const AGENT_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "C
 /** Returns what an agent with this configuration uses of its server; null: it uses the built-in fabric. */
 export function serverUse({ io, dips: listed, discovery, managers, dataFolder }: AgentConfig): ServerUse | null {
   if (io.kind === "fabric") return null;
-  // The backends that will be found need what any routed one needs.
+  // Discovered backends are routed ones, so one placeholder is enough to check their requirements.
   const found = { tenant: "default", address: io.ownAddress, locator: io.ownAddress, nic: null, routed: true };
   const dips = discovery === undefined ? listed : [...listed, found];
   return {

@@ -1,10 +1,10 @@
 /**
- * [pure] The backends of this host, and which DIP of a view stands for which of them.
+ * [pure] The backends of this host, and the mapping from the DIPs of a view to these backends.
  *
- * (N1) A DIP of the view stands for a backend only if their identities agree. The view may be old: the Managers may be
- *      away while a new pod gets the address of a deleted one.
- * (N2) A backend that left and has returned is not served until the view is as new as a list from after it left. The
- *      Managers may have taken its ports in between, and an older view would still show them.
+ * (N1) A DIP of the view maps to a backend only if their identities are equal. The view may be stale: the Managers may
+ *      be unreachable while a new pod gets the address of a deleted one.
+ * (N2) A backend that left and has returned is not served until the view reflects a list from after it left. The
+ *      Managers may have reclaimed its ports in between, and an older view would still show them.
  */
 import type { HostDipItem } from "../../lib/dataplane/host-items.js";
 import { carrierOf, type DipConfig } from "../config.js";
@@ -14,18 +14,18 @@ type Backend = Pick<DipConfig, "tenant" | "address" | "identity">;
 const addressKey = ({ tenant, address }: Backend): string => `${tenant}/${address}`;
 const backendKey = (backend: Backend): string => `${addressKey(backend)}/${backend.identity ?? ""}`;
 
-/** True if packets reach both in the same way. */
+/** True if two configurations differ in nothing that affects how packets reach the backend. */
 const hasSamePath = (a: DipConfig, b: DipConfig): boolean =>
   a.identity === b.identity && a.locator === b.locator && a.nic === b.nic && a.routed === b.routed && a.mac === b.mac;
 
 export class Backends {
-  /** Number of the present list, from 1. */
+  /** Revision of the current list of backends, from 1. */
   revision = 1;
   /** The list as it was given, for the Managers. */
   declared: readonly DipConfig[];
   /** A backend keeps its object while only its name changes, because the io knows backends by their objects. */
   #byAddress: ReadonlyMap<string, DipConfig>;
-  /** Revision of the first list without the backend (N2). */
+  /** For each backend that has left, the revision of the first list without it (N2). */
   readonly #left = new Map<string, number>();
 
   constructor(dips: readonly DipConfig[]) {
@@ -41,7 +41,7 @@ export class Backends {
     return this.#byAddress.has(addressKey(backend));
   }
 
-  /** Replaces the list. Returns null if it is the same. `hasLost`: a backend has left, or is reached in another way. */
+  /** Replaces the list. Returns null if it is unchanged. `hasLost`: a backend has left, or its path has changed. */
   set(dips: readonly DipConfig[]): { readonly hasLost: boolean } | null {
     const before = new Map(this.declared.map((dip) => [addressKey(dip), dip]));
     const isKnown = (dip: DipConfig): boolean => {
@@ -65,7 +65,7 @@ export class Backends {
     return { hasLost: lost.length > 0 };
   }
 
-  /** Backend that the DIP stands for, or that carries it; or null. Below feature level 8 no DIP has an identity. */
+  /** Returns the DIP's backend (a carrier DIP's is the server), or null. Identities exist from feature level 8 on. */
   backendOf(dip: HostDipItem): DipConfig | null {
     if (dip.memberId !== undefined) return carrierOf(this.all(), dip);
     const backend = this.#byAddress.get(addressKey(dip));
@@ -73,7 +73,7 @@ export class Backends {
     return dip.identity === undefined || dip.identity === backend.identity ? backend : null; // (N1)
   }
 
-  /** Notes that the view is as new as the list `revision`. Returns true if `backendOf` may now answer otherwise. */
+  /** Records that the view reflects the list `revision`. Returns true if results of `backendOf` may have changed. */
   settle(revision: number): boolean {
     const count = this.#left.size;
     for (const [key, leftAt] of this.#left) if (leftAt <= revision) this.#left.delete(key);

@@ -1,4 +1,4 @@
-/** The parts of an agent as the checks of `ananta scope` and `ananta flow why` see them. */
+/** Adapts the agent's parts to `CheckedHost`, which answers `ananta scope` and `ananta flow why`. */
 import { familyOf } from "../../lib/core/address.js";
 import { eachPort } from "../../lib/core/rule-ports.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
@@ -24,7 +24,7 @@ interface Parts {
   readonly dataplane: AgentDataplane;
   readonly health: Health;
   readonly tables: ServedTables;
-  /** Undefined: this host cannot see into its backends. */
+  /** Returns a backend's listening sockets. Undefined: this host cannot inspect its backends. */
   readonly socketsOf: ((dip: DipConfig) => Promise<SocketView>) | undefined;
 }
 

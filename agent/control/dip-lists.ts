@@ -1,5 +1,5 @@
 /**
- * Tells the Managers which backends this host runs.
+ * Reports the list of this host's backends to the Managers.
  *
  *     change --same turn--> whole list, numbered, on a running stream --> confirmation --> view has it --> settled
  *                               ^--- again while there is no confirmation, or a DIP is refused
@@ -17,7 +17,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import { isServer } from "../config.js";
 import type { Backends } from "./backends.js";
 
-/** Time in ms after which a list is sent again. A DIP that another host has given up is taken this late at most. */
+/** Retry interval in ms of a list. It bounds the delay until this host gets a DIP that another has released. */
 const REPEAT_MS = 500;
 /** Interval in ms at which the server's addresses are read. */
 const LOOK_MS = 1_000;
@@ -39,10 +39,10 @@ export interface DipListsOptions {
 }
 
 export class DipLists {
-  /** Sentences about the DIPs that the Managers have left out. */
+  /** Reasons why the Managers have refused DIPs of the list, one sentence each. */
   refusals: readonly string[] = [];
   readonly #options: DipListsOptions;
-  /** As the latest welcome or heartbeat has said; null: there was none. */
+  /** True if the Managers accept lists, according to the latest welcome or heartbeat; null: none has arrived. */
   #takesLists: boolean | null = null;
   /** Newest revision that was confirmed, and the newest that needs no further hello. */
   #confirmed = 0;
@@ -52,7 +52,7 @@ export class DipLists {
   #listed: readonly string[] = [];
   #listedRevision = 0;
   #lookAtMs = 0;
-  /** Confirmations that the view has not reached. */
+  /** Confirmed revisions whose log position the view has not reached yet. */
   #awaited: { readonly revision: number; readonly position: Position }[] = [];
   #soon: Timer | null = null;
   #repeat: Timer | null = null;
@@ -68,7 +68,7 @@ export class DipLists {
     this.#repeat?.cancel();
   }
 
-  /** The present list for a message. */
+  /** Returns the current list in wire format. */
   list(): { readonly revision: number; readonly dips: ananta.v1.HostDip.$Properties[] } {
     const { revision, declared } = this.#options.backends;
     const others = this.#options.serverAddresses?.() ?? [];
@@ -83,7 +83,7 @@ export class DipLists {
     return { revision, dips };
   }
 
-  /** Makes a new list when the server has other addresses, to which no carrier may connect then. */
+  /** Sends a new list when the server's addresses have changed, so that no carrier connects to them. */
   tick(nowMs: number): void {
     if (nowMs < this.#lookAtMs || this.#takesLists !== true) return;
     this.#lookAtMs = nowMs + LOOK_MS;
@@ -104,7 +104,7 @@ export class DipLists {
     this.#declare();
   }
 
-  /** Notes that a heartbeat offers lists. The hellos from before had no identities. */
+  /** Handles a heartbeat that says the Managers accept lists. Earlier hellos declared the DIPs without identities. */
   offered(): void {
     if (this.#takesLists !== true) this.welcomed(true);
   }
@@ -149,7 +149,7 @@ export class DipLists {
     }
   }
 
-  /** A list without an answer is repeated on both streams, because one replica may be paused. */
+  /** Sends the list. An unconfirmed list is retried on both streams, because one replica may be paused. */
   #send(isRepeated: boolean): void {
     const { env, backends, streams } = this.#options;
     for (const timer of [this.#soon, this.#repeat]) timer?.cancel();

@@ -11,7 +11,7 @@ import type { HealthHistoryEntry } from "../health/health.js";
 type Check = ananta.v1.FlowCheck;
 type Answer = ananta.v1.FlowCheckAnswer.$Properties;
 
-/** Maximum numbers of one question. Every port costs a connection to a backend. */
+/** Maximum numbers of checks per request and of ports per check. Every port costs a connection to a backend. */
 const CHECKS_MAX = 64;
 const PORTS_MAX = 8;
 /** Maximum number of listening sockets in an answer. */
@@ -32,7 +32,7 @@ export interface CheckedHost {
   ipv4PortsOf(dipId: DipId): ReadonlySet<number>;
 }
 
-/** Resolves after at most 1.5 s, with one answer for each question. */
+/** Resolves after at most 1.5 s, with one answer for each check. */
 export function answerChecks(host: CheckedHost, checks: readonly Check[]): Promise<readonly Answer[]> {
   return Promise.all(
     checks.slice(0, CHECKS_MAX).map(async (check): Promise<Answer> => {
@@ -73,7 +73,7 @@ export async function backendSockets(host: CheckedHost, dipId: DipId): Promise<a
   };
 }
 
-/** Ports of IPv4 VIPs at which the backend listens on IPv6 only. A connection shows it: the backend refuses IPv4. */
+/** Returns the ports behind IPv4 VIPs at which the backend listens on IPv6 only: it refuses a test connection. */
 async function ipv6OnlyPorts(
   host: CheckedHost,
   dipId: DipId,

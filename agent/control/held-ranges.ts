@@ -23,7 +23,7 @@ const PREFIX = "range/";
 /** End of all keys with the prefix, since "0" follows "/". */
 const PREFIX_END = "range0";
 const CRC_BYTES = 4;
-/** abstract-level leaves this option to its implementations. All implementations in use support it. */
+/** Makes a write durable (fsync). abstract-level does not define `sync`, but all stores in use support it. */
 const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
 
 type Write =
@@ -76,7 +76,7 @@ export class HeldRanges {
     return this.#held.values();
   }
 
-  /** Blocks of ranges for a hello. */
+  /** Returns the ranges as blocks, which the hello to a Manager declares. */
   blocks(): readonly HeldBlock[] {
     return heldBlocks(this.#held.values());
   }

@@ -7,7 +7,7 @@
  *     heartbeats --> address of the leader --> one of the streams moves there, after a random delay
  *
  * (A1) A hello declares the ranges in the durable record. Only ranges in this record are in use.
- * (A2) It leaves out those of backends that have left this host. The Managers then take them back.
+ * (A2) A hello omits the ranges of backends that have left this host. The Managers then reclaim them.
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
@@ -75,7 +75,7 @@ export interface ManagerClientOptions {
   readonly held: HeldRanges;
   /** Called when an update is in force, because held packets may now be able to leave. */
   readonly tablesChanged: () => void;
-  /** Called for each request of the Managers, before it is handled. It may make work for the next ticks. */
+  /** Called before each request of the Managers is handled, because the request may need prompt ticks. */
   readonly asked: () => void;
   /** See `PortRequestsOptions`. */
   readonly isResting: () => boolean;
@@ -213,7 +213,7 @@ export class HostManagerClient {
     this.#dipLists.tick(nowMs);
   }
 
-  /** True while a replica takes this host's reports. */
+  /** True while there is an active stream to a replica, on which this host can send reports. */
   get isConnected(): boolean {
     return this.#follower.streams.active !== null;
   }
@@ -228,7 +228,7 @@ export class HostManagerClient {
     this.#requests.restEnded();
   }
 
-  /** Call it after `Backends.set`. The tables follow before the Managers hear of the change. */
+  /** Call it after `Backends.set`. Updates the tables first, and then reports the change to the Managers. */
   backendsChanged(hasLost: boolean): void {
     this.#refreshTables();
     this.#dipLists.changed(hasLost);
@@ -236,7 +236,7 @@ export class HostManagerClient {
 
   /**
    * Sets what `ananta status` says about this host. `problem`: why it cannot forward packets; null: it can. `warnings`:
-   * what else an operator must mend. `unrouted`: subnets with VIPs to which it has no route.
+   * other faults that an operator must fix. `unrouted`: subnets with VIPs to which the host has no route.
    */
   reportProblems(problem: string | null, warnings: readonly string[], unrouted: readonly string[] = []): void {
     const all = [...this.#inForce.warnings, ...warnings, ...this.#dipLists.refusals];

@@ -36,7 +36,7 @@ export class HostView {
   readonly #dips = new Map<DipId, HostDipItem>();
   /** Keys of the items of live MUXes. */
   readonly #muxes = new Set<string>();
-  /** By item key. */
+  /** Outbound rules by item key. */
   readonly #outbounds = new Map<string, HostOutboundItem>();
   /** Ranges in the tables, by item key. */
   readonly #ranges = new Map<string, HostRangeItem>();
@@ -88,14 +88,14 @@ export class HostView {
     const stays = [...this.#early.values()]
       .filter((early) => isAfter(early.position, position))
       .map(({ item }) => item);
-    // of one key the last counts
+    // for duplicate keys the last item wins
     if (delta.kind === "snapshot") return { kind: "snapshot", items: [...stays, ...delta.items] };
     const due = [...this.#early].filter(([, early]) => !isAfter(early.position, position));
     const gone = due.map(([key]): HostChange => ({ op: "remove", key }));
     return { kind: "changes", changes: [...gone, ...delta.changes] };
   }
 
-  /** Follows an update after the tables have applied its `tableDelta`. */
+  /** Applies an update to this view. Call it after the tables have applied its `tableDelta`. */
   follow(received: ReceivedDelta<HostItem>): void {
     const { position } = received;
     const applied = this.tableDelta(received);
@@ -134,7 +134,7 @@ export class HostView {
     }
   }
 
-  /** Digest of the view, from the digest of the tables, which have the early ranges, too. */
+  /** Returns the digest of the view: that of the tables, without the early ranges. */
   viewDigest(tables: string): string {
     let digest: Digest = EMPTY_DIGEST;
     for (const [key, { item }] of this.#early) digest = xorDigests(digest, digestOf(key, item));

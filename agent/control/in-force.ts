@@ -51,7 +51,7 @@ export interface InForceEvents {
   inForce(position: Position, isWholeView: boolean): void;
   /** Called when the queue is empty. */
   settled(): void;
-  /** Called when only a whole view can repair the tables. */
+  /** Called when the tables are out of sync, and only a full snapshot of the view can repair them. */
   outOfStep(reason: string): void;
   /** Called when the record cannot be written. No new range is used any more, and the process has to end. */
   failed(error: AnantaError): void;
@@ -132,7 +132,7 @@ export class InForce {
     return stopped;
   }
 
-  /** Notes that the entry at `index` has released ranges of `prepareRelease`. */
+  /** Records that the log entry at `index` has released ranges that `prepareRelease` returned. */
   released(ranges: readonly HeldRange[], index: LogIndex): void {
     this.#confirmed.push({ ranges, position: { ...this.#position, index } });
     this.#resumeGrantedAgain();

@@ -22,7 +22,7 @@ export interface CopiedFlows {
   readonly format: number;
   /** Consequence of a failed write, for the log. */
   readonly loss: string;
-  /** Gets the bytes in the file. `seed`: a number for the format and the cluster, for checksums. */
+  /** Restores the flows from the file's bytes. `seed`: checksum seed, derived from the format and the cluster id. */
   inherit(copy: Uint8Array, seed: number): void;
   /** Returns a part that has changed, or null. `isLast`: the process ends. */
   changes(nowMs: number, isLast: boolean): ChangedPart | null;

@@ -22,18 +22,18 @@ import type { Clock, Disk, Log, Store, Timer } from "../../lib/runtime/env.js";
 import { carrierOf, type DipConfig } from "../config.js";
 import type { KeptRole } from "../health/member-roles.js";
 
-/** Delay in ms before a write, because rules change in bursts. The Managers send changes again that were lost. */
+/** Delay in ms before a write, because rules change in bursts. After a crash the Managers resend lost changes. */
 const WRITE_DELAY_MS = 1_000;
 /** Version of the format below. Records of other versions are not used. */
 const FORMAT_VERSION = 1;
 const KEY = new TextEncoder().encode("rules");
-/** abstract-level leaves this option to its implementations. All implementations in use support it. */
+/** Makes a write durable (fsync). abstract-level does not define `sync`, but all stores in use support it. */
 const SYNCED: { readonly sync: true } & AbstractPutOptions<Uint8Array, Uint8Array> = { sync: true };
 
-/** (K5) Records of earlier builds lack them. */
+/** State that is stored with the rules (K5). Records of earlier builds lack these fields. */
 export interface KeptFacts {
   readonly terms?: readonly PoolTerm[];
-  /** Roles that the `commands` of pools have given their members. A boot ends them. */
+  /** Roles that the `commands` of pools have given their members. They are void after a reboot of the server. */
   readonly roles?: readonly KeptRole[];
   readonly serverBootId?: string;
 }
@@ -47,7 +47,7 @@ interface Record extends KeptFacts {
 type Content = () => KeptFacts & { readonly items: Iterable<HostItem> };
 
 export class KeptRules {
-  /** Facts of the record that `read` has found. */
+  /** State that `read` has found with the rules. */
   facts: KeptFacts = {};
   readonly #store: Store;
   readonly #clock: Clock;
@@ -99,7 +99,7 @@ export class KeptRules {
     return this.#wasUsed;
   }
 
-  /** Schedules a write. `content` is called when it begins. */
+  /** Schedules a write. `content` is called when the write begins, so it gets the newest rules. */
   writeSoon(content: Content): void {
     this.#timer ??= this.#clock.setTimer(WRITE_DELAY_MS, () => this.writeNow(content));
   }

@@ -1,17 +1,17 @@
 /**
- * Asks the Managers for the leases of this host's active members in fenced pools, on both streams, so that a replica
- * that hangs does not end them. A lease counts from the sending of its request (`manager/stages/handovers.ts`).
+ * Requests the leases of this host's active members in fenced pools. Requests go out on both streams, so that a hung
+ * replica does not let a lease expire. A lease counts from the sending of its request (`manager/stages/handovers.ts`).
  *
- * A host with gates also asks, for no lease, whenever a verdict changes. Its report goes to the active replica alone,
- * which may have died with the former member, and heartbeats take 7 s to show that. If only the standby answers, it
- * becomes the active one. During a handover it asks all the time, which shows the leader that its `demote` may end.
+ * A host with gates also sends a request, even an empty one, whenever a health verdict changes. Health reports go only
+ * to the active replica, which may have died with the former member, and heartbeats take 7 s to detect that. If only
+ * the standby answers, it becomes active. During a handover, regular requests show the leader that `demote` may finish.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { LEASE_MAX_MS, LEASE_MS } from "../../lib/core/lease-time.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { MemberGates } from "../dataplane/tables/member-gates.js";
 
-/** Interval of requests in ms. A lease outlasts four lost ones, which is longer than an election takes. */
+/** Interval of requests in ms. A lease survives four lost requests, which is longer than an election takes. */
 const RENEW_MS = 400;
 /** Time in ms for which the active replica may answer later than the standby. */
 const LAG_MS = 300;
@@ -20,12 +20,12 @@ export class LeaseRequests {
   readonly #gates: Pick<MemberGates, "size" | "version" | "wantedLeases" | "hasHandover" | "grant">;
   readonly #send: (leases: ananta.v1.Leases.$Properties) => void;
   readonly #switchOver: () => void;
-  /** Times in ms of the requests whose leases may still run, by id. */
+  /** Send times in ms of the requests whose leases may not have expired yet, by id. */
   readonly #sentAtMs = new Map<number, number>();
   #lastId = 0;
   #version = -1;
   #dueMs = 0;
-  /** Newest request that the active replica has answered, and one that only the standby has. */
+  /** Id of the newest request that the active replica has answered. `#awaited`: one that only the standby answered. */
   #answeredId = 0;
   #awaited: { readonly id: number; readonly untilMs: number } | null = null;
 

@@ -56,7 +56,7 @@ export class OpenRequests {
   #session: string;
   #nextSequence = 1;
   #usedAtMs = Number.NEGATIVE_INFINITY;
-  /** Second stream that copies were sent on. */
+  /** The second stream on which requests were last repeated, to detect when that stream changes. */
   #copiedTo: object | null = null;
 
   constructor(unansweredMs: number, newSession: () => string) {
@@ -69,7 +69,7 @@ export class OpenRequests {
     return this.#open.size + this.#waiting.length;
   }
 
-  /** True if requests wait for room. */
+  /** True if requests wait for room in their tenant's window or in the session (Q2, Q4). */
   get hasWaiting(): boolean {
     return this.#waiting.length > 0;
   }
@@ -111,7 +111,7 @@ export class OpenRequests {
     return { onFirst, onSecond };
   }
 
-  /** Number of requests without a final answer, for each tenant of which some wait for room. */
+  /** Returns the number of unanswered and waiting requests of each tenant that has waiting ones. */
   backlogs(): ReadonlyMap<string, number> {
     const backlogs = countByTenant(this.#waiting);
     for (const { tenant } of this.#open.values()) {

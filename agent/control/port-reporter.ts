@@ -18,7 +18,7 @@ type Stream = ReplicaStream<ananta.v1.AgentToManager.$Properties>;
  * millisecond on a busy host.
  */
 const REPORT_MS = 8_000;
-/** Time in ms for which a report is used again for the other stream. */
+/** Time in ms for which a cached report is reused for the other stream. */
 const FRESH_MS = 1_000;
 /** Maximum number of lines that the protocol allows. A host has one line per DIP, VIP and protocol. */
 const LINES_MAX = 4_096;
@@ -53,7 +53,7 @@ export class PortReporter {
     stream.send({ ports: this.#walked.message });
   }
 
-  /** Reports at once if any has changed. `problem`: reason why the host cannot forward; null: it can. */
+  /** Sends a report at once if an argument has changed. `problem`: why the host cannot forward; null: it can. */
   setProblems(
     problem: string | null,
     warnings: readonly string[],

@@ -66,7 +66,7 @@ export interface PortRequestsOptions {
   readonly newSession: () => string;
 }
 
-/** An answer that has an effect once the view has reached its position. */
+/** An answer that takes effect once the view has reached `position`. */
 interface Awaited {
   readonly dipId: DipId;
   readonly protocol: PortProtocol;
@@ -82,11 +82,11 @@ export class PortRequests {
   readonly #heardAtMs = new WeakMap<Stream, number>();
   readonly #windows = new WeakMap<Stream, RequestWindows>();
   /**
-   * Grants that are not in force yet. The DIP requests no further ports before. `position`: what the view must reach;
-   * index 0: the grant is in the queue of `inForce`.
+   * Grants that are not in force yet. Until they are, their DIP requests no further ports. `position`: the log position
+   * that the view must reach; index 0: the grant is in the queue of `inForce`.
    */
   #granted: Awaited[] = [];
-  /** Refusals for want of a live MUX, by DIP and protocol. */
+  /** Requests that were refused because no MUX was live, by DIP and protocol. */
   readonly #withoutMux = new Map<string, Awaited>();
   /** Stream that requests are sent on first (A2). */
   #first: Stream | null = null;
@@ -130,7 +130,7 @@ export class PortRequests {
     this.#scheduleReserve();
   }
 
-  /** Notes that the replica has sent a message. */
+  /** Records the time of the replica's latest message. */
   heard(stream: Stream): void {
     this.#heardAtMs.set(stream, this.#options.env.clock.nowMs());
   }
@@ -139,7 +139,7 @@ export class PortRequests {
     this.#windows.set(stream, new RequestWindows(initialWindow));
   }
 
-  /** Takes the sizes of the standing reserves. Two replicas may differ, so only the active one counts. */
+  /** Sets the sizes of the standing reserves. Two replicas may differ, so only the active one is used. */
   reservesReceived(reserves: readonly ananta.v1.PortReserve[], stream: Stream): void {
     if ((this.#options.streams.active ?? stream) === stream) this.#reserve.setStanding(reserves);
   }
@@ -163,7 +163,7 @@ export class PortRequests {
     this.#resumeWithMux();
   }
 
-  /** Ends the pauses of DIPs that were refused while no MUX was live, if the view shows that one has joined since. */
+  /** Ends the backoff of DIPs that were refused while no MUX was live, if the view shows that one has joined since. */
   #resumeWithMux(): void {
     const { position, view } = this.#options.inForce;
     if (!view.hasMux) return;
@@ -244,10 +244,7 @@ export class PortRequests {
     if (known) this.#options.inForce.granted(items, index);
   }
 
-  /**
-   * Makes the other replica the first one if the present one has sent nothing since the request and the other has
-   * answered it.
-   */
+  /** Replaces the first stream if it has been silent since the request was sent, and the second one has answered. */
   #preferAnsweringReplica(request: OpenRequest): void {
     const { streams } = this.#options;
     const first = this.#first;
@@ -317,7 +314,7 @@ export class PortRequests {
     });
   }
 
-  /** Checks the open requests again after a while. Without any, no timer wakes the process. */
+  /** Schedules the next check of the open requests. Without any, no timer wakes the process. */
   #checkRequestsLater(): void {
     if (this.#isStopped || this.#requests.size === 0) return;
     this.#requestCheck ??= this.#options.env.clock.setTimer(REQUESTS_MS, () => {
@@ -338,7 +335,7 @@ export class PortRequests {
   #sendRequests(): void {
     this.#checkRequestsLater();
     const { active, standby, preferred } = this.#options.streams;
-    if (active === null) return; // they are sent once there is an active stream
+    if (active === null) return; // the requests are sent once there is an active stream
     const first = preferred ?? active; // (A2)
     const second = first === active ? standby : active;
     if (first !== this.#first) {

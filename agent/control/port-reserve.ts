@@ -32,7 +32,7 @@ export interface PortDemand {
   readonly newFlowsPerSecond: number;
   /** Number of flows that wait for a port. */
   readonly waiting: number;
-  /** Absent: 0. */
+  /** Group of outbound VIPs (lib/core/destinations.ts). Absent: 0. */
   readonly groupId?: number;
   /** Ids of the VIPs in the DIP's other groups, whose ranges this demand must not release. */
   readonly otherVips?: readonly number[];
@@ -86,9 +86,9 @@ export const RESERVE_POLICY: Omit<ReservePolicy, "aheadMs"> = {
 const JITTER = 0.25;
 /** Maximum number of ranges in one release, which names at most as many blocks. Half a VIP returns in 4 s. */
 const RELEASE_MAX = 1_024;
-/** Number of accounts without a demand above which they are removed. Each new pod opens some. */
+/** Number of unused accounts above which they are deleted. Each new pod creates some. */
 const SPARE_ACCOUNTS = 1_024;
-/** Longest delay after a pause that has ended early, as a multiple of the first one. */
+/** Limit of the factor by which `resume` widens its random delay after repeated refusals. */
 const RESUME_SLOWEST = 25;
 
 type RequestKind = ReserveAction<IdleRange>["kind"];
@@ -100,13 +100,13 @@ interface Pause {
 
 interface Account {
   open: boolean;
-  /** True if the DIP is newer than the sizes of the reserves. Its ranges may look idle after a jump of the clock. */
+  /** True until the DIP's standing reserve is known. It blocks releases: ranges may look idle after a clock jump. */
   awaitsStanding: boolean;
   /** Number of pauses that have ended early since the last grant. */
   resumes: number;
   /** Group of the last request. */
   groupId: number;
-  /** By the id of the group. */
+  /** Backoff of port requests, by group id. */
   readonly requestPauses: Map<number, Pause>;
   readonly releasePause: Pause;
 }
@@ -176,13 +176,13 @@ export class PortReserve {
     return actions;
   }
 
-  /** Removes the accounts of DIPs that have gone, unless they wait for an answer. */
+  /** Deletes the accounts of DIPs that are not in `present`, except those with an open request. */
   #forgetAllBut(present: readonly Pick<PortDemand, "dipId" | "protocol">[]): void {
     const names = new Set(present.map(({ dipId, protocol }) => name(dipId, protocol)));
     for (const [key, { open }] of this.#accounts) if (!open && !names.has(key)) this.#accounts.delete(key);
   }
 
-  /** Notes that a request or release has succeeded. */
+  /** Records that a request or release has succeeded, and resets its backoff. */
   granted(dipId: DipId, protocol: PortProtocol, kind: RequestKind): void {
     const account = this.#account(dipId, protocol);
     account.open = false;
@@ -209,8 +209,8 @@ export class PortReserve {
   }
 
   /**
-   * Ends the pause after a refusal whose reason seems over. Hosts that were refused together return within 200 ms, and
-   * later each time that they were wrong.
+   * Ends the pause after a refusal whose cause seems to be gone. Hosts that were refused together retry at random
+   * within 200 ms. This time grows with each retry that is refused again.
    */
   resume(dipId: DipId, protocol: PortProtocol, nowMs: number): void {
     const account = this.#account(dipId, protocol);
@@ -222,7 +222,7 @@ export class PortReserve {
     }
   }
 
-  /** Notes that the outcome of a request is unknown. The next step decides by what the projection shows. */
+  /** Closes a request whose outcome is unknown. The next `step` decides by the ranges that the projection shows. */
   abandoned(dipId: DipId, protocol: PortProtocol): void {
     this.#account(dipId, protocol).open = false;
   }

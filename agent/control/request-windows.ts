@@ -2,8 +2,8 @@
  * [pure] Windows of one stream to a replica, as the sender knows them: for each tenant, the number of SNAT requests
  * that may be unanswered (`SnatWindow` in proto/ananta/v1/agent.proto). The replica chooses the sizes.
  *
- * (W1) A sender whose window is too small says so once, and again when it needs more or the window has changed. The
- *      replica may forget a wish while the window is open, so a closed one would otherwise stay closed.
+ * (W1) A sender whose window is too small requests a larger one once, and again if it needs more or the window changes.
+ *      The replica may forget that request while the window is open, so a closed window would otherwise stay closed.
  */
 
 /** Largest window that a replica gives. */
@@ -16,9 +16,9 @@ export interface WindowSize {
 
 export class RequestWindows {
   readonly #initialSize: number;
-  /** Sizes other than the initial one. */
+  /** Window sizes that differ from the initial one, by tenant. */
   readonly #sizes = new Map<string, number>();
-  /** (W1) Sizes that the replica was asked for. */
+  /** Window sizes already requested from the replica, by tenant (W1). */
   readonly #asked = new Map<string, number>();
 
   /** `initialSize` 0: the replica has no windows. */

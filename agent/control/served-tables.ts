@@ -1,5 +1,5 @@
 /**
- * [pure] Puts a view into the data plane's tables, without the items of DIPs that stand for no backend of this host
+ * [pure] Puts a view into the data plane's tables, without the items of DIPs that map to no backend of this host
  * (`backends.ts`). A backend that leaves thus loses its flows, endpoints and ports at once, whether or not a Manager
  * can be reached. Its items are kept aside until the view drops them, so that the digest is that of the whole view.
  */
@@ -12,7 +12,7 @@ import type { DipConfig } from "../config.js";
 export interface ServedTablesOptions {
   readonly tables: Tables<HostItem, HostChange>;
   readonly backendOf: (dip: HostDipItem) => DipConfig | null;
-  /** Called when a DIP in the tables stands for a backend that it did not stand for before. */
+  /** Called when a DIP in the tables is mapped to a backend for the first time, or to another backend. */
   readonly connect: (backend: DipConfig, dipId: DipId) => void;
 }
 
@@ -38,7 +38,7 @@ export class ServedTables {
     return this.#apply(delta, index);
   }
 
-  /** Call it when `backendOf` may answer otherwise. */
+  /** Call it when results of `backendOf` may have changed. */
   refresh(): ApplyResult {
     return this.#apply({ kind: "changes", changes: [] }, this.#options.tables.index());
   }
@@ -52,7 +52,7 @@ export class ServedTables {
   #apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
     const { tables, backendOf, connect } = this.#options;
     const isWhole = delta.kind === "snapshot";
-    // Null removes. Of one key the last counts.
+    // Null removes the key. For duplicate keys the last item wins.
     const wanted = new Map<string, HostItem | null>(isWhole ? [] : this.#aside);
     if (isWhole) for (const item of delta.items) wanted.set(hostItemKey(item), item);
     else

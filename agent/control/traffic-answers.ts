@@ -9,9 +9,9 @@ import type { FinishWindow, VipTraffic } from "../dataplane/records/vip-traffic.
 
 type Answer = ananta.v1.CountedTraffic.$Properties;
 
-/** Maximum number of windows for clients at a time. Each takes up to 4 MB. */
+/** Maximum number of concurrent measurements by client. Each needs up to 4 MB. */
 const CLIENT_WINDOWS_MAX = 16;
-/** Maximum numbers of items in an answer. They take up to 3.3 MB, and a message may have 4. */
+/** Maximum numbers of items in an answer. They need up to 3.3 MB, and a message may have 4 MB. */
 const MEMBERS_MAX = 16_384;
 const CLIENTS_MAX = 1_000;
 
@@ -19,7 +19,7 @@ export class TrafficAnswers {
   readonly #clock: Clock;
   readonly #traffic: Pick<VipTraffic, "begin">;
   readonly #sinceMs: number;
-  /** Timers of open windows. True: the window is for clients. */
+  /** Timers of running measurements. The value is true for a measurement by client. */
   readonly #windows = new Map<Timer, boolean>();
 
   constructor(clock: Clock, traffic: Pick<VipTraffic, "begin">) {
@@ -70,7 +70,7 @@ export class TrafficAnswers {
   }
 }
 
-/** A connection counts only at the member that keeps its SYN, so that its VIP counts it once. */
+/** Subtracts redispatched connections, so that a VIP counts each connection once, at the member that accepts it. */
 const withoutReturned = (counts: Counts): Counts => ({
   ...counts,
   connections: Math.max(0, counts.connections - counts.redispatched),

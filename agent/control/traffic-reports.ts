@@ -19,7 +19,7 @@ export function reportTraffic(
   stream.send({ traffic: { readAtMs: Math.round(env.clock.nowMs()), cpuMs: env.cpuMs(), machines: backends } });
 }
 
-/** Adds the traffic of port DIPs to that of their backends. */
+/** Sums the traffic by backend. A backend has several DIPs if it has port DIPs (`tables/port-dips.ts`). */
 export function byBackend(
   byDip: ReadonlyMap<DipId, TrafficCounter>,
   backendOf: (dipId: DipId) => DipId,

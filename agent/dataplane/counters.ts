@@ -25,7 +25,7 @@ export const RESET_BY_MEMBER = COUNT_NAMES.indexOf("resetsByMember");
 export const RESET_BY_HOST = COUNT_NAMES.indexOf("resetsByHost");
 export const REDISPATCHED = COUNT_NAMES.indexOf("redispatched");
 
-/** Number of counters from which those of former VIPs and members are freed, and again whenever it has doubled. */
+/** Table size at which the counters of removed VIPs and members are first freed. Later: whenever it has doubled. */
 const SWEEP_FROM = 4_096;
 
 export class HostCounters {
@@ -54,7 +54,7 @@ export class HostCounters {
     this.#sweepAt = Math.min(SWEEP_FROM, counters);
   }
 
-  /** Index of the counter for such flows, which NAT entries store, or `NO_COUNTER`. */
+  /** Returns the index of the counter for a VIP, DIP and kind of flow, or `NO_COUNTER`. NAT entries store it. */
   counterOf(vipId: number, dipId: number, kind: number): number {
     const keys = this.#keys;
     if (keys.size >= this.#sweepAt && keys.find(vipId, dipId, kind) === NOT_FOUND) this.#sweep();
@@ -118,13 +118,13 @@ export class HostCounters {
     if (counter !== NO_COUNTER) this.#values[counter * STRIDE + event]! += count;
   }
 
-  /** Makes the next DIP in this slot begin at 0. */
+  /** Resets the counters of a DIP slot, so that the next DIP in it begins at 0. */
   dipGone(dipSlot: number): void {
     this.dipPackets[dipSlot] = 0;
     this.dipBytes[dipSlot] = 0;
   }
 
-  /** Traffic in both directions by VIP. `kind`: only of such flows. */
+  /** Returns the traffic in both directions by VIP. With `kind`, only flows of that kind count. */
   vipTraffic(kind?: number): Map<VipId, TrafficCounter> {
     const traffic = new Map<VipId, TrafficCounter>();
     this.#keys.visit((counter) => {

@@ -3,7 +3,7 @@
  * chosen, so the host repeats the choice among the DIPs of this locator, in the MUX's order:
  *
  *     NAT entry of the flow                      -> its DIP
- *     a note that names a member                 -> that one
+ *     a backend tag in the outer header          -> the tagged DIP
  *     endpoints of the port: a rule              -> owner of the flow's Maglev slot, or its first fallback that is here
  *                            inbound NAT         -> the DIP of the endpoint
  *     SNAT range                                 -> its owner
@@ -12,7 +12,8 @@
  * Invariants
  *  (L1) A flow has at most one NAT entry among the DIPs of a locator. The kernel's key of an offloaded flow has no DIP.
  *  (L2) With the view of the MUX, the host chooses the same member, so shares and weights are those of the pool. With
- *       another view it chooses one that takes new flows in its own, and reports the flow (`flows/pinned-flows.ts`).
+ *       another view it chooses a member that its own view has in service, and reports the flow
+ *       (`flows/pinned-flows.ts`).
  *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
  *  (L4) An open TCP connection never moves.
  */
@@ -31,7 +32,7 @@ import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
 import { SlotHash } from "./tables/slot-hash.js";
 
-/** Maximum number of flows whose search among the DIPs of a locator is remembered. The oldest one begins again. */
+/** Maximum number of flows for which `#asked` is kept. The oldest flow is evicted, and its search restarts. */
 const SEARCHES_MAX = 10_000;
 
 export class DipChoice {
@@ -65,7 +66,7 @@ export class DipChoice {
     if (!tables.locators.isShared(packet.slot)) return;
     const entry = this.#entryOf(packet, nowMs);
     const chosen = this.#slotOf(packet.deliveredTo);
-    // The kernel has given the flow another source then, so the former backend gets no more of it.
+    // A carried flow that moves gets a new source in the kernel, so the former backend receives no more packets.
     const isCarriedAnew = () => tables.carriers.has(chosen) && tables.carriers.has(nat.dipSlot(entry));
     if (entry === NOT_FOUND) this.#assign(packet, chosen === NOT_FOUND ? this.#forNewFlow(packet) : chosen);
     else if (chosen === NOT_FOUND || !(this.#mayMove(entry) || isCarriedAnew()))
@@ -76,7 +77,7 @@ export class DipChoice {
     }
   }
 
-  /** Sets the DIP of a decapsulated ICMP error. `quoted`: the packet from the VIP that it is about. */
+  /** Sets the DIP of a decapsulated ICMP error. The second argument is the quoted packet, sent by the VIP. */
   forError(packet: HostPacket, { source, destination, inner }: HostPacket): void {
     const { tables, nat } = this.#parts;
     if (!tables.locators.isShared(packet.slot)) return;
@@ -86,8 +87,8 @@ export class DipChoice {
   }
 
   /**
-   * True if a backend's answer without NAT entry may have this flow of the VIP (L1). Another DIP gives it up if its own
-   * backend has refused it, or has not answered. A SYN-ACK is too late if the SYN has gone on to that DIP since.
+   * True if a backend's reply without a NAT entry may create one for this flow (L1). Ends another DIP's entry if that
+   * backend has refused the flow or not answered. A SYN-ACK is too late if the SYN has since gone on to the other DIP.
    */
   claims({ slot, destination, inner }: HostPacket, vip: number, vipPort: number, nowMs: number): boolean {
     const { tables, nat } = this.#parts;
@@ -111,7 +112,7 @@ export class DipChoice {
     return entry;
   }
 
-  /** (L4) */
+  /** True if the entry's flow may move to another DIP: it is inbound and no open TCP connection (L4). */
   #mayMove(entry: number): boolean {
     const { nat } = this.#parts;
     const isOpen =
@@ -130,14 +131,14 @@ export class DipChoice {
     flow.ports = (remotePort << 16) | vipPort;
   }
 
-  /** Without a DIP the packet keeps the first one of its locator, where it finds no endpoint. */
+  /** With `NOT_FOUND` the packet stays at the first DIP of its locator, where it finds no endpoint. */
   #assign(packet: HostPacket, slot: number): void {
     if (slot !== NOT_FOUND) this.#parts.tables.assign(packet, slot);
   }
 
   #end(entry: number, nowMs: number): void {
     const { nat, offload } = this.#parts;
-    if (!isReturned(nat, entry)) offload.takeBack(entry); // else a newer flow may have its ports in the kernel
+    if (!isReturned(nat, entry)) offload.takeBack(entry); // a returned SYN's ports may have a newer kernel flow
     this.#life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
   }
 
@@ -174,7 +175,7 @@ export class DipChoice {
     return named === NOT_FOUND ? this.#byPort() : named;
   }
 
-  /** A carrier refuses unknown connections, so a backend that may have one is asked first. */
+  /** Chooses the DIP of a flow without an entry. Carriers reset unknown connections, so other DIPs are tried first. */
   #withoutEntry(packet: HostPacket, nowMs: number): number {
     const { carriers, endpoints } = this.#parts.tables;
     const { vip, vipPort, protocol } = this.#flow;
@@ -196,7 +197,7 @@ export class DipChoice {
     return other === NOT_FOUND ? nat.dipSlot(entry) : other;
   }
 
-  /** DIP that takes over the flow of an inbound entry with this packet. */
+  /** Returns the DIP to which this packet moves the flow of an inbound entry, or `NOT_FOUND`. */
   #successor(packet: HostPacket, entry: number, nowMs: number): number {
     const { nat, tables } = this.#parts;
     if (this.#flow.protocol !== PROTOCOL_TCP) return NOT_FOUND;
@@ -205,7 +206,7 @@ export class DipChoice {
     if (startsTcpFlow(packet.inner)) {
       const named = this.#namedBy(packet);
       if (named !== 0) return this.#slotOf(named);
-      // As at a MUX, copies of a SYN follow the first one while its member takes new connections.
+      // As at a MUX, a retransmitted SYN goes to the same member while that member accepts new connections.
       const isCopy = !nat.isClosed(entry) && rule !== NOT_FOUND && tables.owners.serves(rule, dipId);
       return isCopy ? NOT_FOUND : this.#byPort();
     }
@@ -214,8 +215,8 @@ export class DipChoice {
   }
 
   /**
-   * Second chance among the DIPs of the locator, for a host that lacks flows of its backends. The owners come first,
-   * then the fallbacks, and then all others: a MUX may dispatch to any member. That order changes with their health.
+   * Second chance among the DIPs of the locator, for a host that lacks entries for some flows. It tries the owners, the
+   * fallbacks, and then all others, since a MUX may dispatch to any member. The order changes with the members' health.
    */
   #nextSharer(rule: number, refusing: number): number {
     const { owners, hasher, endpoints } = this.#parts.tables;
@@ -283,7 +284,7 @@ export class DipChoice {
     return endpoints.dipsAt(vip, protocol, port).find((dipId) => tagOf(dipId) === tag && this.#isOpen(dipId)) ?? 0;
   }
 
-  /** The DIP's endpoint for the flow if it has the flow's locator, else `NOT_FOUND`. */
+  /** Returns the DIP's endpoint for the flow. `NOT_FOUND`: there is none, or the DIP has another locator. */
   #endpointOf(dipId: number): number {
     const { vip, vipPort, protocol } = this.#flow;
     if (this.#slotOf(dipId) === NOT_FOUND) return NOT_FOUND;

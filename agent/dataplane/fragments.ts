@@ -1,17 +1,17 @@
 /**
  * Fragmented packets at a host. Only the first fragment has ports, so it is checked and translated like a whole packet,
- * and the result is noted. The later fragments get the same addresses. MUXes send all fragments of a packet to one
+ * and the result is recorded. The later fragments get the same addresses. MUXes send all fragments of a packet to one
  * host, although ECMP separates them (`mux/dataplane/pipeline.ts`).
  *
- *     first   -> like a whole packet; note by source, destination, protocol, identification, backend and direction
- *     later   -> with a note:     addresses of the noted NAT entry
- *             -> without a note:  waits for the first fragment
+ *     first   -> like a whole packet; record by source, destination, protocol, identification, backend and direction
+ *     later   -> with a record:     addresses of the recorded NAT entry
+ *             -> without a record:  waits for the first fragment
  *
  * The number of waiting fragments is limited, in total and per backend and direction. A fragment from the wire waits
  * `HELD_FRAGMENT_MS`. One from a backend waits as long as a first packet may wait for a SNAT port.
  *
  * Invariants
- *  (G1) A later fragment leaves only by a note, and only while the noted entry is still a flow between the packet's
+ *  (G1) A later fragment is sent only if it has a record, and the recorded entry is still a flow between the packet's
  *       addresses. No fragment therefore bypasses security groups or NAT.
  *  (G2) No TCP fragment may overwrite the header that was checked (RFC 1858, RFC 3128).
  *
@@ -38,9 +38,9 @@ import { holdLifetimesMs, holdQueue } from "./snat/held-packets.js";
 import { HELD, isDrop, type Verdict } from "./verdict.js";
 import type { PacketSender } from "./packet-sender.js";
 
-/** Note instead of a NAT entry: the packet goes untranslated, from backend to backend inside. */
+/** Recorded in place of a NAT entry for a packet that passes untranslated between backends inside the site. */
 const UNTRANSLATED = -2;
-/** Queue of fragments that only overtook their first one. */
+/** Hold queue of fragments that merely arrived before their first fragment, and wait for no SNAT port. */
 const REORDERED = 0;
 
 export class HostFragments {
@@ -52,7 +52,7 @@ export class HostFragments {
   #hash = 0;
   #id = 0;
   #source = 0;
-  /** The current fragment is a first one, and its result was noted. */
+  /** True if the current fragment is a first one, and its NAT entry was recorded. */
   #isTracked = false;
 
   constructor(parts: HostParts, sender: PacketSender, layout: HostLayout, hashKey: Uint8Array, holdMs: number) {
@@ -83,7 +83,7 @@ export class HostFragments {
     this.#isTracked = false;
   }
 
-  /** Notes how the first fragment left: by the packet's NAT entry, or untranslated if it has none. */
+  /** Records the NAT entry of a first fragment, or `UNTRANSLATED`, for the later fragments. */
   track(packet: HostPacket, nowMs: number): void {
     const value = packet.entry === NOT_FOUND ? UNTRANSLATED : packet.entry;
     this.#table.put(this.#hash, this.#scopeOf(packet), this.#id, this.#source, value, nowMs);
@@ -113,13 +113,13 @@ export class HostFragments {
     return isFromBackend ? ~portDips.backendSlots[slot]! : locators.sharers(slot)[0]!; // `slot` is among them
   }
 
-  /** Queue by the time that the first fragment may wait for a port, which the backend's VIP sets. */
+  /** Returns the hold queue whose timeout is the time that the first fragment may wait for a port of its VIP. */
   #queueOf({ dipId, destination }: HostPacket): number {
     const [leavesBy] = this.#parts.tables.outboundVipsTo(dipId, destination);
     return leavesBy === undefined ? REORDERED : holdQueue(leavesBy.holdSeconds);
   }
 
-  /** Ends work on a fragment. If it was a noted first one, the waiting ones follow it. They overwrite `packet`. */
+  /** Ends work on a fragment. After a recorded first fragment it sends the held ones, which overwrite `packet`. */
   end(packet: HostPacket, out: PacketBatch): void {
     if (!this.#isTracked) return;
     const { addresses, counters } = this.#parts;
@@ -130,7 +130,7 @@ export class HostFragments {
     for (;;) {
       const index = table.nextHeld(this.#hash, scope, this.#id, this.#source);
       if (index === NOT_FOUND) return;
-      // It was parsed before it was put there, so it has no fault.
+      // The fragment was parsed before it was held, so parsing cannot fail.
       parseIpHeader(table.store.view, table.heldOffset(index), table.heldLength(index), packet.inner);
       let verdict: Verdict = DROP.bad_ip_address;
       if (addresses.resolve(packet)) {
@@ -148,7 +148,7 @@ export class HostFragments {
     this.#parts.counters.drops[DROP.fragment_unmatched]! += this.#table.expireHeld(nowMs);
   }
 
-  /** Sends a fragment. `value`: the note about its first fragment. */
+  /** Sends a later fragment. `value`: the NAT entry of its first fragment, or `UNTRANSLATED`. */
   #send(packet: HostPacket, value: number, out: PacketBatch): Verdict {
     const { tables, nat, reserved } = this.#parts;
     const { source, destination, isFromBackend } = packet;

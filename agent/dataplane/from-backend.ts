@@ -1,7 +1,7 @@
 /**
  * Packets from a backend (Ananta §3.4.1, §3.4.2).
  *
- *     to the host itself: answer to a probe  -> to the host
+ *     answer to a health check               -> to the host itself
  *     NAT entry                              -> VIP as source  -> to the wire, to the peer's host (FastPath), or back
  *                                                                 to the backend itself (hairpin)
  *     multicast, link-local and the like     -> dropped
@@ -9,8 +9,8 @@
  *                     -> `sendFirst` port    -> VIP as source  -> to the wire, once the MUXes know the flow
  *                     -> new flow: SNAT port -> VIP as source  -> to the wire. Without a free port it waits.
  *
- * The source address must be the backend's own (P2). A backend without an agent only answers, and routers may do that
- * in its place.
+ * The source address must be the backend's own (P2). An agentless backend only replies, and routers may send ICMP
+ * errors in its place.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
@@ -70,7 +70,7 @@ export class FromBackend {
     return verdict;
   }
 
-  /** A fragment has left. If it was a first one, the later ones follow it. */
+  /** Records a first fragment that was sent, so that the later fragments get the same translation. */
   #trackFragment(packet: HostPacket, nowMs: number): void {
     const { tables } = this.#parts;
     const { inner, source, destination, slot, entry } = packet;
@@ -112,8 +112,8 @@ export class FromBackend {
   }
 
   /**
-   * True for a packet that other hosts could take for a tunnel packet of this one. Datagrams to the tunnel's port are
-   * harmless if they leave with a VIP as their source, as answers to a client that happens to use this port do.
+   * True for a packet that other hosts could mistake for a tunnel packet of this one. Datagrams to the tunnel's port
+   * are harmless if they leave with a VIP as their source, as answers to a client that happens to use this port do.
    */
   #mayForgeTunnel({ batch, inner, source, destination, slot }: HostPacket): boolean {
     if (!isToTunnel(batch.view, inner)) return false;
@@ -200,7 +200,7 @@ export class FromBackend {
     if (endpoint !== NOT_FOUND) return this.#replyOfEndpoint(packet, endpoint, nowMs, out);
     // a backend answers from its floating VIP, but opens no flows from it
     if (!isOwnAddress) return DROP.foreign_source;
-    const isReply = isIcmp(inner) && isEchoReply(inner); // its request was let in
+    const isReply = isIcmp(inner) && isEchoReply(inner); // the echo request has passed the security groups
     if (isReply) return isInternal ? this.#stages.sender.plain(packet, WIRE_LINK, out) : DROP.icmp_unmatched;
     const hasGroups = groups.length > 0;
     if (!isAllowedOut(tables, groups, protocol, destination, hasPorts(protocol) ? inner.destinationPort : 0)) {
@@ -215,9 +215,9 @@ export class FromBackend {
   }
 
   /**
-   * Handles a segment of an unknown connection. The backend gets a reset, except after a restart, if several endpoints
-   * lead to its port. The next segment of the client then shows which of them the connection uses. Nor does it get
-   * one while the calls of the former process have no entries.
+   * Handles a segment of an unknown connection. The backend gets a reset, with two exceptions. After a restart, if
+   * several endpoints lead to its port, the client's next segment shows which of them the connection uses. And no
+   * reset is sent while the SNAT sessions of the previous process have no entries.
    */
   #unknownSegment(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { inner, dipId } = packet;
@@ -229,9 +229,9 @@ export class FromBackend {
   }
 
   /**
-   * The backend calls a VIP, and could leave only by this same VIP. A packet with equal addresses is dropped by many
-   * routers, so it leaves with the DIP as its source. The VIP is inside the site, and its host answers to the DIP
-   * directly.
+   * True if the backend connects to a VIP that is also its only SNAT address for this flow. Many routers drop a packet
+   * whose source equals its destination, so it leaves with the DIP as its source. The VIP is inside the site, and its
+   * host replies to the DIP directly.
    */
   #isToOwnVip({ inner, source, destination, slot, dipId }: HostPacket): boolean {
     const { tables } = this.#parts;
@@ -243,20 +243,20 @@ export class FromBackend {
       .every(({ vip }) => vip === destination || isIpv6Number(vip) !== isIpv6);
   }
 
-  /** True if the segment may belong to a connection from before a restart, which the groups have let in. */
+  /** True if the segment may belong to an inbound connection from before a restart that the security groups allow. */
   #mayAnswerClient({ inner, destination, slot }: HostPacket, groups: readonly string[], nowMs: number): boolean {
     if (!mayAnswerClient(inner) || !this.#stages.life.unknown.hasQuietConnections(nowMs)) return false;
     const request = { slot, source: destination, isHairpin: false, inner };
     return isAllowedIn(this.#parts.tables, groups, request, inner.sourcePort, []);
   }
 
-  /** Sends the packet as it is, and gives its flow a NAT entry, by which answers pass. */
+  /** Sends the packet untranslated, and creates a NAT entry so that replies pass the security groups. */
   #untranslated(packet: HostPacket, direction: number, nowMs: number, out: PacketBatch): Verdict {
     const { nat } = this.#parts;
     const { life, sender } = this.#stages;
     const { inner, source, destination, slot, flow } = packet;
     const { sourcePort, destinationPort, protocol } = inner;
-    // A reset may answer a stranger, who must not get an entry by it.
+    // A reset may answer an unsolicited segment, whose sender must not get an entry by it.
     if (protocol === PROTOCOL_TCP && (inner.tcpFlags & TCP_RST) !== 0) return sender.plain(packet, WIRE_LINK, out);
     if (nat.findOutside(destination, source, destinationPort, sourcePort, protocol, slot) === NOT_FOUND) {
       flow.slot = slot;

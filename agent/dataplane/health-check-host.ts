@@ -1,4 +1,4 @@
-/** Parts of the data plane that the health monitor needs: the probed members, and a way to them. */
+/** Parts of the data plane that the health monitor needs: the members to check, and a packet path to them. */
 import type { DipId, IpAddress, PoolId } from "../../lib/core/brands.js";
 import type { PortRun } from "../../lib/dataplane/carried-flows.js";
 import type { HostEndpointItem, HealthCheckItem } from "../../lib/dataplane/host-items.js";
@@ -7,7 +7,7 @@ import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 /** Result of a connection from the host to its backend. `blocked`: a security group does not let it in. */
 export type PortAnswer = "open" | "refused" | "silent" | "blocked";
 
-/** A port at which a client has failed, and which the host is to try itself. */
+/** A backend port at which a client's connection has failed, and which the host must test itself. */
 export interface PortCheck {
   readonly poolId: PoolId;
   readonly endpoint: HostEndpointItem;
@@ -15,7 +15,7 @@ export interface PortCheck {
 }
 
 export interface CarrierPath {
-  /** At least one. */
+  /** Source addresses for health checks of an agentless backend; at least one. */
   readonly sources: readonly IpAddress[];
   readonly ports: PortRun;
 }
@@ -26,22 +26,22 @@ export interface HealthCheckHost {
   healthChecks(): readonly HealthCheckItem[];
   /** Address of a DIP of this host, or null. */
   addressOf(dipId: DipId): IpAddress | null;
-  /** DIP from whose link the answers of this one come. Port DIPs and carrier DIPs share links. Default: itself. */
+  /** Returns the DIP on whose link this DIP's replies arrive: port and carrier DIPs share links. Default: `dipId`. */
   linkOf?(dipId: DipId): DipId;
-  /** Sources for probes of a carrier DIP, or the reason why it has none. Null or absent: the DIP is none. */
+  /** Returns the sources for health checks of a carrier DIP, or why it has none. Null or absent: no carrier DIP. */
   carrierPathOf?(dipId: DipId): CarrierPath | string | null;
-  /** Source in the server's own subnet for probes of the backend with this address; null: it has none. */
+  /** Returns the source address, in the server's own subnet, for health checks of this backend, or null. */
   neighbourSourceOf(address: IpAddress): IpAddress | null;
-  /** True if the DIP's security groups let connections of the host to this TCP port. */
+  /** True if the DIP's security groups allow connections of the host to this TCP port. */
   letsHostIn(dipId: DipId, port: number): boolean;
   /** Returns the age in ms of the oldest flow of datagrams through a VIP, by DIP. Examines all flows. */
   oldestDatagramFlows(nowMs: number): ReadonlyMap<number, number>;
-  /** Call this when a former member fails its probes. Its flows of datagrams leave it where it takes no new ones. */
+  /** Call this when a former member fails its health check. Its UDP flows move where it accepts no new flows. */
   backendFailed(dipId: DipId, nowMs: number): void;
   /** Returns the checks that start now. Call it with every tick. */
   dueChecks(nowMs: number): readonly PortCheck[];
   /** Call this when a health check has found a TCP port open or closed. */
   portChecked(dipId: DipId, port: number, isOpen: boolean, nowMs: number): void;
-  /** Sends packets of the host itself, each to the backend of its link. */
+  /** Sends the host's own packets, such as health checks. Each goes to the backend that its link names. */
   processFromHost(batch: PacketBatch, nowMs: number, out: PacketBatch): void;
 }

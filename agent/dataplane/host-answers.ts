@@ -2,8 +2,8 @@
  * Answers the probes by which MUXes check whether this host is alive (`lib/dataplane/host-probe.ts`). Only MUXes that
  * the Managers named get an answer. A probe has the same path as a client's packet, through the same tables.
  *
- * MUXes also get this host's report on its members, after an answer and at once after a change: on those in pools with
- * one active member always, and on all others while the MUX or this host has no Manager.
+ * MUXes also get health reports, after an answer and at once after a change. Members of pools with one active member
+ * are always reported, and all others while the MUX or this host has no Manager.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import {
@@ -31,13 +31,10 @@ import { FROM_MUX, type HostPacket } from "./host-packet.js";
 import type { MemberGates } from "./tables/member-gates.js";
 import { DONE, type Verdict } from "./verdict.js";
 
-/**
- * Time in ms after its last probe in which a MUX gets a farewell. Every MUX probes every host, every second or more
- * often.
- */
+/** MUXes that have probed within this time in ms get a farewell. Each MUX probes at least once a second. */
 const PROBER_MS = 15_000;
 const PROBERS_MAX = 256;
-/** Time in ms for which one MUX that asks for IP-in-IP overrules the others: longer than its pauses between probes. */
+/** Time in ms for which one MUX's request for IP-in-IP overrides the other MUXes. Exceeds the probe interval. */
 const IP_IN_IP_MS = 6_000;
 /** Number of copies of a farewell, since one may be lost. */
 const FAREWELLS = 2;
@@ -45,7 +42,7 @@ const FAREWELLS = 2;
 const REPEAT_MS = 800;
 /** Time in ms for which a MUX may rely on reports, and therefore gets their changes. It expires them after 3.5 s. */
 const RELIED_MS = 4_000;
-/** Maximum number of members that a MUX of 0.3.0 is told as down, in a packet each. */
+/** Maximum number of members reported as down to a MUX of version 0.3.0, which needs one packet for each. */
 const DOWN_MEMBERS_MAX = 64;
 const NO_MEMBERS: readonly PoolMember[] = [];
 
@@ -55,17 +52,17 @@ interface Prober {
   readonly mux: Int32Array;
   readonly format: TunnelFormat;
   readonly atMs: number;
-  /** Version of the reports that it has, and the time in ms at which it got them. */
+  /** Version of the health reports that this MUX last got, and when they were sent, in ms. */
   version: number;
   toldAtMs: number;
-  /** Time in ms at which it last got the reports on all members. */
+  /** Time in ms at which this MUX was last sent reports on all members. */
   toldAllAtMs: number;
 }
 
 export class HostAnswers {
   /** Mark of this process, `PROCESS_MARK_BYTES` long. It changes with the boot id. */
   agentMark: Uint8Array;
-  /** Number of processes of MUXes that have begun to probe this host. */
+  /** Number of MUX processes that have begun to probe this host. Each new one needs the reports of pinned flows. */
   newcomers = 0;
   /** MUXes that have probed this host, by the mark of their process, the latest one last. */
   readonly #probers = new Map<string, Prober>();
@@ -100,12 +97,12 @@ export class HostAnswers {
     return this.#probedAtMs;
   }
 
-  /** Format of the tunnel for this host's own packets, as the MUXes ask for it. They know what the site carries. */
+  /** Tunnel format for this host's own packets. The MUXes choose it, since they test what the network carries. */
   get format(): TunnelFormat {
     return this.#format;
   }
 
-  /** Members that MUXes avoid on this host's report. */
+  /** Returns the members that MUXes currently avoid because this host has reported them as down. */
   reportedDown(nowMs: number): readonly PoolMember[] {
     return nowMs - this.#reportedAtMs < RELIED_MS ? this.#reported : NO_MEMBERS;
   }
@@ -153,7 +150,7 @@ export class HostAnswers {
   #tell(prober: Prober, wantsAll: boolean, nowMs: number, out: PacketBatch): void {
     const { probe, own, mux, format } = prober;
     const { version } = this.#gates;
-    // A report overrules the Managers until it expires, so each change must follow it for that long.
+    // At a MUX a report overrides the Managers' view until it expires, so every change in that time must be sent.
     const ofAll = wantsAll || (prober.version !== version && nowMs - prober.toldAllAtMs < RELIED_MS);
     prober.version = version;
     if (!ofAll && this.#gates.size === 0) return;
@@ -172,7 +169,7 @@ export class HostAnswers {
     if (asked !== null) this.#format = nowMs - this.#ipInIpAtMs < IP_IN_IP_MS ? IP_IN_IP : asked;
   }
 
-  /** Tells the MUXes that probe this host that the agent ends and will soon be back. */
+  /** Notifies the MUXes that probe this host that the agent is stopping and will restart soon. */
   farewell(nowMs: number, out: PacketBatch): void {
     for (let time = 0; time < FAREWELLS; time++)
       for (const { probe, own, mux, format, atMs } of this.#probers.values())

@@ -50,7 +50,7 @@ export class HostPacket {
   ecn = 0;
   /** NAT entry of the packet's flow, or `NOT_FOUND`. */
   entry = NOT_FOUND;
-  /** Closed connection that had the inside tuple of this SYN from a backend, or `NOT_FOUND`. It is detached. */
+  /** Detached entry of a closed connection whose inside tuple this SYN from a backend reuses, or `NOT_FOUND`. */
   closedEntry = NOT_FOUND;
   /** The backend talks to itself through a VIP. */
   isHairpin = false;
@@ -58,7 +58,7 @@ export class HostPacket {
   isRetried = false;
   /** Id of the DIP to which the kernel has delivered the packet by an endpoint (`tracker.ts`), or 0. */
   deliveredTo = 0;
-  /** Source that the kernel has given to the packet of a carried flow, as a word (`carried-flows.ts`), or 0. */
+  /** Source address and port that the kernel has chosen for a carried flow, packed (`carried-flows.ts`), or 0. */
   loggedSource = 0;
   /** Traffic counter of the packet's flow, which may have no entry. */
   counter = NO_COUNTER;
@@ -69,7 +69,7 @@ export class HostPacket {
     return this.origin === FROM_BACKEND;
   }
 
-  /** Number of packets on the wire that this one stands for. The kernel joins TCP segments (GRO, TSO). */
+  /** Number of packets on the wire that make up this one. The kernel coalesces TCP segments (GRO, TSO). */
   get packetsOnWire(): number {
     const { segmentBytes } = this.batch;
     const { offset, totalBytes, payloadOffset, protocol } = this.inner;
@@ -77,7 +77,7 @@ export class HostPacket {
     return Math.max(1, Math.ceil((offset + totalBytes - payloadOffset) / segmentBytes));
   }
 
-  /** The header that was parsed as the outer one turns out to be the only one. */
+  /** Swaps `outer` and `inner`, for a packet that was parsed into `outer` but is not encapsulated. */
   hasNoOuterHeader(): void {
     const { outer } = this;
     this.outer = this.inner;

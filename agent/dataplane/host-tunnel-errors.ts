@@ -23,7 +23,7 @@ export class HostTunnelErrors {
     this.#parts = parts;
   }
 
-  /** Handles a plain packet from the wire if it is such an error. `CONTINUE`: it is not. */
+  /** Handles a plain packet from the wire if it is an ICMP error about a tunnel packet. `CONTINUE`: it is not. */
   take({ batch, inner }: HostPacket, nowMs: number): Verdict {
     const { addresses, paths, tables } = this.#parts;
     const { view } = batch;

@@ -118,7 +118,7 @@ export class IcmpErrors {
     return hasLeft ? this.#sender.plain(packet, packet.dipId, out) : DROP.icmp_unmatched;
   }
 
-  /** True if the backend may have sent the quoted packet with its own address. Guarded ones have entries for that. */
+  /** True if the backend may have sent the quoted packet untranslated. With security groups that needs a NAT entry. */
   #leftUntranslated({ destination: receiver, slot }: HostPacket): boolean {
     const { nat, tables } = this.#parts;
     const { inner, source, destination } = this.#quoted;
@@ -197,7 +197,7 @@ export class IcmpErrors {
     const { view } = out;
     this.#setAddress(packet.inner, view, at, true, nat.vip(entry));
     this.#setQuoted(packet.inner, view, at, false, nat.vip(entry), nat.vipPort(entry));
-    // If the backend has called itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
+    // If the backend has connected to itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
     const client = isHairpin ? tables.address[packet.slot]! : nat.remote(entry); // a slot in use
     if (client !== source) this.#setAddress(packet.inner, view, at, false, client);
     if (client !== source || nat.remotePort(entry) !== sourcePort)
@@ -207,7 +207,7 @@ export class IcmpErrors {
     return DONE;
   }
 
-  /** True if the backend's error is about a SYN that goes to another member. */
+  /** True if the backend's ICMP error must be dropped, because the quoted SYN is redispatched to another member. */
   #isWithheld({ batch, inner }: HostPacket, entry: number, nowMs: number, out: PacketBatch): boolean {
     if (isReturned(this.#parts.nat, entry)) return true;
     const at = this.#quoted.inner.transportOffset + TCP_SEQUENCE;

@@ -82,8 +82,8 @@ export function isAllowedOut(
 }
 
 /**
- * True for a segment that may answer in a connection that its receiver has begun. It cannot begin one itself: a
- * receiver without the connection refuses it.
+ * True for a segment that may be a server's reply in a connection that its receiver has opened. It has no SYN, so it
+ * cannot open a connection: a receiver without one resets it.
  */
 export const mayAnswerClient = ({ protocol, tcpFlags, destinationPort }: PacketHeader): boolean =>
   protocol === PROTOCOL_TCP && (tcpFlags & (TCP_SYN | TCP_ACK)) === TCP_ACK && destinationPort > WELL_KNOWN_PORT_MAX;

@@ -23,7 +23,7 @@ export class MuxMessages {
     this.#sender = sender;
   }
 
-  /** The message is lost if `out` is full. */
+  /** Sends a signed message to `muxes`. It is lost if `out` is full. */
   send(message: HostMessage, out: PacketBatch, muxes = this.#parts.tables.muxAddresses()): void {
     const { tables, answers, counters } = this.#parts;
     const slot = tables.findDip(message.dipId);

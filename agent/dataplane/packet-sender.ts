@@ -48,7 +48,7 @@ export class PacketSender {
     const at = out.reserve(totalBytes, link);
     if (at < 0) return at;
     out.copyIn(batch, offset, at, totalBytes);
-    // The VIP decides at which NIC this server itself gets a distant client's packet (`agent/io/ingress-nics.ts`).
+    // Hash of the VIP, which selects the ingress NIC if the server itself is the backend (`agent/io/ingress-nics.ts`).
     if (link !== WIRE_LINK)
       out.sources[out.count - 1] = mixWords(
         inner.destination0,
@@ -141,7 +141,7 @@ export class PacketSender {
     else tunnel.writeIpv4(view, at, locator, peers[peerAt + 3]!, innerBytes); // four words per entry
   }
 
-  /** Writes outer headers at `at`, between two addresses of one family that have numbers (`addresses.ts`). */
+  /** Writes outer headers at `at`. `from` and `to` are address numbers (`addresses.ts`) of the same family. */
   writeBetween(view: DataView, at: number, tunnel: TunnelWriter, from: number, to: number, innerBytes: number): void {
     const { addresses } = this.#parts;
     const { words } = addresses;
@@ -194,7 +194,7 @@ export class PacketSender {
     return verdict === DONE ? this.replaceSource(packet, vip, vipPort, out) : verdict;
   }
 
-  /** Replaces the source of the packet that was written last, which is a copy of this one. */
+  /** Replaces the source of the last packet in `out`, which must be a copy of the given packet. */
   replaceSource({ inner }: HostPacket, address: number, port: number, out: PacketBatch): Verdict {
     this.#setSource(out.view, out.offsets[out.count - 1]!, inner, address, port); // count > 0
     return DONE;

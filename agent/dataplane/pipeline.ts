@@ -1,5 +1,5 @@
 /**
- * Path of a packet through a Host Agent (Ananta §3.4). Its origin decides the way:
+ * Path of a packet through a Host Agent (Ananta §3.4). Its origin decides the stage:
  *
  *     from the wire  (from-wire.ts)     decapsulate, DNAT                           -> to a backend
  *     from a backend (from-backend.ts)  reverse NAT, or SNAT (outbound.ts)          -> to the wire
@@ -7,13 +7,13 @@
  *
  * Replies go straight to the router and not through a MUX: direct server return (Ananta §3.4.1).
  *
- * Packets that the kernel has sent by itself take none of these ways (`tracker.ts`).
+ * Packets that the kernel has sent by itself bypass these stages, and are only tracked (`tracker.ts`).
  *
  * Every packet is described by one `HostPacket`, and every stage returns a `Verdict`.
  *
  * Invariants
  *  (P1) No packet leaves for the outside with a DIP as its source: without translation it waits or is dropped. A VIP
- *       that the backend calls is inside.
+ *       that the backend connects to counts as inside.
  *  (P2) A packet from a backend has the backend's own address as its source, or a VIP that it holds with floating IP.
  *       It is not encapsulated.
  *  (P3) Encapsulated packets are accepted from
@@ -21,7 +21,7 @@
  *         the host that a MUX named as the other end of a flow, for this flow (`fastpath.ts`)
  *         owners of the slots of this host's pools, for segments without a NAT entry (`second-chance.ts`)
  *         hosts of mirrored backends, for copies to a target on this host (`mirrors/`).
- *  (P4) A new flow has passed the security groups of its VIP and of its DIP. Packets of offloaded flows are not checked
+ *  (P4) A new flow has passed the security groups of its VIP and of its DIP. Later packets of a flow are not checked
  *       again.
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -62,7 +62,7 @@ import { PacketSender } from "./packet-sender.js";
 /** Number of packets that leave for one that arrives: the packet itself, and an answer to its sender. */
 const SENT_PER_PACKET = 2;
 const TRIM_MS = 10_000;
-/** Least time in ms between two searches for connections without an entry. One takes up to 50 ms. */
+/** Minimum interval in ms between scans for kernel connections without a NAT entry. A scan takes up to 50 ms. */
 const ADOPT_MS = 500;
 
 export interface HostPipelineOptions {
@@ -153,7 +153,7 @@ export class HostPipeline {
     const isChanged = this.followTables(nowMs);
     this.#inherited.addSessions(this.#parts.kernelSnat.takeFormer(), nowMs);
     this.#parts.kernelSnat.adoptUnlogged(nowMs);
-    // During a capture, packets of the same event-loop turn come one by one, and also need room.
+    // During a capture, the packets of one event-loop turn arrive one by one, so leave room in `out` for them.
     if (isChanged) this.#retryHeld(nowMs, out, Math.max(SENT_PER_PACKET * batch.count, out.offsets.length >>> 1));
     this.#life.unknown.follow(nowMs);
     this.#packet.isRetried = false;
@@ -188,9 +188,7 @@ export class HostPipeline {
     else if (nat.isLive(entry)) nat.history.dropped(entry);
   }
 
-  /**
-   * Sends the host's own packets, which are probes, each to the backend of its link. They are not counted as received.
-   */
+  /** Sends the host's own health checks, each to the backend of its link. They are not counted as received. */
   processFromHost(batch: PacketBatch, out: PacketBatch): void {
     const { counters } = this.#parts;
     for (let i = 0; i < batch.count; i++) {
@@ -210,7 +208,7 @@ export class HostPipeline {
     offload.tick(nowMs);
     this.#parts.sources.tick(nowMs);
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
-    // Keepalives and resets leave half of the batch to others. What finds no room expires with a later tick.
+    // Keepalives and resets use at most half of the batch. Entries that find no room expire with a later tick.
     const otherPackets = out.offsets.length >>> 1;
     for (let budget = NatState.expireMax; budget > 0 && out.freePackets > otherPackets; budget--) {
       const entry = nat.nextExpired(nowMs);
@@ -237,7 +235,7 @@ export class HostPipeline {
     if (nowMs >= this.#trimAtMs) this.#trim(nowMs);
   }
 
-  /** Gives entries to the connections that the log has left out, once it has room again. */
+  /** Creates NAT entries for connections that the kernel did not log, once its log has room again. */
   #adoptConnections(nowMs: number): void {
     const { offload, nat, tables } = this.#parts;
     if (nowMs < this.#adoptAtMs || tables.count("dip") === 0 || !nat.hasInboundRoom) return;
@@ -253,7 +251,7 @@ export class HostPipeline {
     }
   }
 
-  /** Returns the memory of flows that have ended. */
+  /** Frees the memory of flows that have ended. */
   #trim(nowMs: number): void {
     const { nat, copy, addresses, offload } = this.#parts;
     this.#trimAtMs = nowMs + TRIM_MS;
@@ -262,7 +260,7 @@ export class HostPipeline {
     offload.trim();
   }
 
-  /** MUXes avoid the members that this host reports as down. Its own choice must do the same. */
+  /** Makes this host's choice of a DIP skip the members that it has reported as down, as the MUXes do. */
   #avoidDownMembers(nowMs: number): void {
     const { tables, answers, rules } = this.#parts;
     if (!tables.owners.avoid(answers.reportedDown(nowMs))) return;
@@ -276,7 +274,7 @@ export class HostPipeline {
     return { fabricMtuBytes, hasUnknownDatagrams, hasAllEndpoints: rules.hasAllEndpoints };
   }
 
-  /** See `FlowLife.restarted`. */
+  /** See `UnknownFlows.restarted`. */
   restarted(tookOver: boolean): void {
     this.#life.unknown.restarted(tookOver);
   }
@@ -324,7 +322,7 @@ export class HostPipeline {
     const { protocol, destinationPort: port } = packet.inner;
     const flow = { direction: "in", protocol, port, peer: NO_ADDRESS, through: [], isHealthCheck: true } as const;
     if (!tables.security.allows(tables.groupsOf(packet.slot), flow)) return DROP.security_group;
-    // Other hosts trust tunnel packets by a carrier's address.
+    // Other hosts trust tunnel packets from a carrier's address, so a health check must not look like one.
     if (tables.carriers.has(packet.slot) && isToTunnel(batch.view, packet.inner)) return DROP.forbidden_protocol;
     if (!this.#parts.sources.expectAnswers(packet)) return DROP.no_source_port;
     return this.#sender.copy(packet, packet.dipId, out) < 0 ? DROP.output_full : DONE;

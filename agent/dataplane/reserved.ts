@@ -1,7 +1,7 @@
 /**
  * Link-local addresses (RFC 3927, RFC 4291 §2.5.6) that only a host and its backends use. A packet with one of them is
  * dropped if it comes from the wire or would leave to it. The same holds for the neighbour sources in the server's own
- * subnets (`agent/io/neighbour-sources.ts`). Probes and hairpin flows share those, each with ports of their own.
+ * subnets (`agent/io/neighbour-sources.ts`). Health checks and hairpin flows share those, with separate ports.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { type Addresses, isIpv6Number } from "./tables/addresses.js";
@@ -11,7 +11,7 @@ import { type Addresses, isIpv6Number } from "./tables/addresses.js";
  */
 export const HEALTH_CHECK_SOURCES = { ipv4: "169.254.100.1" as IpAddress, ipv6: "fe80::a9fe:6401" as IpAddress };
 
-/** Sources of hairpin flows, which a VIP leads back to their backend, if that has no neighbour source. */
+/** Sources of hairpin flows (a backend reaches itself through a VIP) for backends without a neighbour source. */
 const HAIRPIN_SOURCES = { ipv4: "169.254.100.2" as IpAddress, ipv6: "fe80::a9fe:6402" as IpAddress };
 
 export const RESERVED_ADDRESSES: readonly IpAddress[] = [
@@ -19,10 +19,10 @@ export const RESERVED_ADDRESSES: readonly IpAddress[] = [
   ...Object.values(HAIRPIN_SOURCES),
 ];
 
-/** Source ports of probes. They lie below those that Linux and Windows give to clients. */
+/** Source ports of health checks. They lie below the ephemeral ports of Linux and Windows. */
 export const HEALTH_CHECK_PORTS = { first: 1_024, count: 16_384 };
 
-/** Maximum number of different sources of probes in the server's own subnets. */
+/** Maximum number of source addresses for health checks in the server's own subnets. */
 export const NEIGHBOUR_SOURCES_MAX = 8;
 
 /** Reserved addresses as numbers, see `addresses.ts`. */
@@ -35,7 +35,7 @@ export class ReservedAddresses {
   readonly #hairpinIpv6: number;
   #neighbourSources: ReadonlyMap<IpAddress, IpAddress> = new Map();
   #neighbours: readonly number[] = [];
-  /** Neighbour source by the address of the backend, as numbers. Both hold their numbers. */
+  /** Neighbour source by the address of the backend. The map holds a reference to both address numbers. */
   #neighbourOf: ReadonlyMap<number, number> = new Map();
 
   constructor(addresses: Addresses) {
@@ -46,7 +46,7 @@ export class ReservedAddresses {
     this.#hairpinIpv6 = addresses.take(HAIRPIN_SOURCES.ipv6);
   }
 
-  /** `sources`: by the address of the backend. The map is never changed, so the same one costs nothing. */
+  /** `sources`: by the address of the backend. Callers never mutate the map, so passing it again is a no-op. */
   setNeighbourSources(sources: ReadonlyMap<IpAddress, IpAddress>): void {
     if (sources === this.#neighbourSources) return;
     const addresses = this.#addresses;
@@ -77,7 +77,7 @@ export class ReservedAddresses {
     return this.#neighbourOf.get(address) ?? this.linkLocalFor(address);
   }
 
-  /** Returns the port that a backend sees instead of this one of a remote: never that of a probe. */
+  /** Returns the remote port that a backend sees. A neighbour source's ports are moved out of `HEALTH_CHECK_PORTS`. */
   portInside(remote: number, port: number): number {
     const { first, count } = HEALTH_CHECK_PORTS;
     return port >= first && port < first + count && this.#neighbours.includes(remote) ? port + count : port;

@@ -1,7 +1,4 @@
-/**
- * Builders of the agent's own packets in either family: answers, keepalives and probes. They are rare, so they
- * allocate.
- */
+/** Builds the agent's own IPv4 and IPv6 packets: answers, keepalives, health checks. They are rare and may allocate. */
 import type { Ipv4 } from "../../lib/core/brands.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import {

@@ -10,7 +10,7 @@ const RAISED_BY = 128;
 /** Returns the outer TTL for a packet of a host whose locator is also the address of a MUX. */
 export const raisedTtl = (ttl: number): number => Math.min(ttl, OUTER_TTL) + RAISED_BY;
 
-/** For an outer header from a MUX's address. True if a host has sent it; the header then gets its real TTL back. */
+/** True if a tunnel packet from a MUX's address was sent by the agent there. Then restores the real outer TTL. */
 export function takeRaisedTtl(outer: PacketHeader): boolean {
   if (outer.ttl <= OUTER_TTL || outer.ttl > OUTER_TTL + RAISED_BY) return false;
   outer.ttl = Math.max(0, outer.ttl - RAISED_BY);

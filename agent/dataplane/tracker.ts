@@ -70,8 +70,8 @@ export class Tracker {
   }
 
   /**
-   * `batch.sources` has the cookies of the packets (`kernel-ports.ts`). `sentMs`: their time. Their summaries end at
-   * `nowMs` at the latest. Returns the number of packets, with those of the summaries.
+   * `batch.sources` has the cookies of the packets (`kernel-ports.ts`). `sentMs`: when they were sent. Their segment
+   * summaries end at `nowMs` at the latest. Returns the number of packets, including those in the summaries.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
     const { offload, kernelSnat } = this.#parts;
@@ -138,7 +138,7 @@ export class Tracker {
     return packets;
   }
 
-  /** `onWire` counts each of the segments that the kernel has joined. */
+  /** Counts sent packets. `onWire` counts each segment that the kernel has coalesced, `packets` does not. */
   #count(side: number, onWire: number, packets: number, bytes: number): void {
     const { counters } = this.#parts;
     counters.sentPackets += packets;
@@ -146,7 +146,7 @@ export class Tracker {
     counters.count(this.#packet.slot, this.#packet.counter, side, onWire, bytes);
   }
 
-  /** The log does not say how the kernel has joined segments, so they are taken for the longest that fit the tunnel. */
+  /** Estimates the segment size of a coalesced packet, which the log lacks, as the tunnel's MSS. 0: not coalesced. */
   #segmentBytes(): number {
     const { fabricMtuBytes, tables } = this.#parts;
     const { inner, slot } = this.#packet;
@@ -155,7 +155,7 @@ export class Tracker {
     return tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), inner.family) - optionBytes;
   }
 
-  /** True for a segment that must not open its closed entry again (T2). It then has no entry. */
+  /** True for a segment that must not reopen its closed entry (T2). Then also clears `packet.entry`. */
   #reopensEnded(): boolean {
     const { nat } = this.#parts;
     const { entry, inner, isFromBackend } = this.#packet;
@@ -167,7 +167,7 @@ export class Tracker {
 
   // ---- from the wire ----
 
-  /** Returns the slot of the packet's backend, or of the first one at its locator. `NOT_FOUND`: that is gone. */
+  /** Returns the slot of the packet's backend, or of the first one at its locator. `NOT_FOUND`: there is none. */
   #parseFromWire(offset: number, length: number): number {
     const { tables, addresses } = this.#parts;
     const packet = this.#packet;
@@ -180,7 +180,7 @@ export class Tracker {
       return parsePorts(batch.view, outer) === NO_FAULT ? tables.findPlain(destination) : NOT_FOUND;
     }
     if (parseIpPacket(batch.view, innerOffset(outer), innerLength(outer), inner) !== NO_FAULT) return NOT_FOUND;
-    // The kernel takes a host that shares its address with a MUX for that MUX.
+    // The kernel does not distinguish a MUX from an agent that shares its address. The raised TTL does.
     packet.origin = takeRaisedTtl(outer) ? FROM_UNKNOWN : FROM_MUX;
     return tables.locators.find(destination);
   }
@@ -296,7 +296,7 @@ export class Tracker {
     offload.consider(packet.entry, nowMs);
   }
 
-  /** Calls of a former process get their entries from its table instead (`kernel-snat.ts`, B4). */
+  /** Creates the entry for a backend's packet. A previous process's SNAT sessions are left to `kernel-snat.ts` (B4). */
   #beginByBackend(cookie: number, nowMs: number): void {
     const { tables, kernelSnat } = this.#parts;
     const { life, inbound, outbound } = this.#stages;

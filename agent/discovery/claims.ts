@@ -4,9 +4,9 @@
  *
  * 1. Containers to whose veth or bridge the route leads come before all others.
  * 2. The container that has the DIP keeps it, also while its route is missing.
- * 3. Nobody gets an address that the route places elsewhere. Some pod networks lead through a device of their own, as
- *    those of Cilium and Open vSwitch do, so such a route refuses nobody.
- * 4. The oldest interface gets it.
+ * 3. No container gets an address whose route leads elsewhere. Some pod networks, such as Cilium and Open vSwitch,
+ *    route through a device of their own, so a route to such a device excludes no container.
+ * 4. The container with the oldest interface gets the address.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
@@ -27,7 +27,7 @@ export function ownerOf(
   isForeign: (link: number) => boolean,
 ): Container | null {
   const kept = containers.find(({ identity }) => identity === holder);
-  if (kept !== undefined && containers.length === 1) return kept; // spares the question to the kernel
+  if (kept !== undefined && containers.length === 1) return kept; // saves a route look-up
   const hop = view.route({ destination: address })?.hops[0];
   if (hop === undefined) return kept ?? containers[0] ?? null;
   const reached = containers.filter(({ link }) => link === hop.link || view.linkAt(link)?.master === hop.link);
@@ -39,5 +39,5 @@ export function ownerOf(
   return isBehindRouter || leadsToOthers || isForeign(hop.link) ? null : (containers[0] ?? null);
 }
 
-/** Kinds of interfaces that lead to other machines than a container that is not attached to them. "": a NIC. */
+/** Kinds of interfaces that never lead to a container that is not attached to them. "": a physical NIC. */
 const OF_OTHERS: ReadonlySet<string> = new Set(["", "bond", "vlan", "bridge", "netkit"]);

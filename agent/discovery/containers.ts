@@ -4,8 +4,8 @@
  *     a veth appears --> addresses and MAC of its peer --> a process there --> its cgroup names the owner
  *
  * The kernel announces veths, but neither their peers' addresses nor processes, which follow in any order: a pod has
- * its address before its first process, a container of Docker after it. Each veth is therefore looked at again, at
- * once while it is new and rarely when it is old.
+ * its address before its first process, a container of Docker after it. Each veth is therefore polled:
+ * often while it is new, and rarely when it is old.
  */
 import { unusableAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -17,18 +17,18 @@ import type { HostNetwork } from "../../lib/linux/network/host-network.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 
-/** The pause between two looks at a veth is this share of its age, within the next three limits in ms. */
+/** The polling interval of a veth is this fraction of its age, within the three limits below, in ms. */
 const PAUSE_SHARE = 1 / 8;
 const PAUSE_MIN_MS = 5;
-/** The longest pause while it has an address and no owner: CRI-O starts the first process after pulling its image. */
+/** Longest interval for a veth with an address but no process: CRI-O starts the first one after pulling its image. */
 const WAITING_PAUSE_MAX_MS = 1_000;
 const PAUSE_MAX_MS = 30_000;
-/** Age in ms of the veths that exist at the start. Those that are complete need no early second look. */
+/** Age in ms assumed for the veths that exist at the start, so that they are not polled as often as new ones. */
 const START_AGE_MS = 8_000;
-/** Age in ms up to which the namespaces of processes are not asked again, and the same when an owner is overdue. */
+/** Maximum age in ms of the cached namespaces of processes: normally, and when a veth has had no owner for 1 s. */
 const TRUST_MS = 30_000;
 const OVERDUE_MS = 1_000;
-/** Maximum number of veths in one turn of the event loop, which also forwards packets. They take some ms. */
+/** Maximum number of veths polled in one event-loop turn, which also forwards packets. Polling takes some ms. */
 const LOOKS_PER_TURN = 32;
 /** Maximum number of addresses of one interface, so that one container cannot use up the DIPs of its host. */
 export const ADDRESSES_MAX = 8;
@@ -42,7 +42,7 @@ export interface Container extends Owner, Pick<VethPeer, "mac" | "addresses"> {
 }
 
 interface Veth {
-  /** Time in ms when it appeared, or last changed its state. */
+  /** Time in ms when the veth appeared, or its carrier last changed. */
   sinceMs: number;
   dueMs: number;
   link: Link;
@@ -69,7 +69,7 @@ export class Containers {
   #unwatch: (() => void) | null = null;
   #timer: Timer | null = null;
 
-  /** Finds those that exist now, before it returns. */
+  /** Finds the existing containers synchronously. */
   constructor(options: ContainersOptions) {
     this.#options = options;
     options.network.refresh();
@@ -90,7 +90,7 @@ export class Containers {
     this.reviewSoon();
   }
 
-  /** Call it when `wantsLink` may answer otherwise. */
+  /** Call it when results of `wantsLink` may have changed. */
   reviewSoon(): void {
     if (this.#changed === null) return;
     this.#timer?.cancel();
@@ -137,7 +137,7 @@ export class Containers {
     const unconfirmed: (readonly [Veth, number])[] = [];
     for (const veth of veths) {
       const peer = this.#vethPeer(veth.link.index);
-      if (peer === null) continue; // the kernel will announce its end
+      if (peer === null) continue; // the kernel will announce the veth's removal
       if (peer.namespace !== veth.peer?.namespace) veth.witness = null;
       veth.peer = peer;
       // A network plugin enters the namespace for a moment, and may belong to a pod of its own.
@@ -148,7 +148,7 @@ export class Containers {
       const isOverdue = unconfirmed.some(([{ sinceMs }]) => Math.floor((nowMs - sinceMs) / OVERDUE_MS) === 1);
       const namespaces = new Set(unconfirmed.map(([, namespace]) => namespace));
       const found = this.#processes.search(namespaces, nowMs, isOverdue ? OVERDUE_MS : TRUST_MS);
-      // A pod whose containers restart has no process for a while, and stays what it was.
+      // A pod whose containers restart has no process for a while, so the veth keeps its previous owner.
       for (const [veth, namespace] of unconfirmed) veth.witness = found.get(namespace) ?? veth.witness;
     }
     for (const veth of veths) {
@@ -164,7 +164,7 @@ export class Containers {
     const peer = this.#vethPeers.of(index);
     const isWanted = (address: IpAddress): boolean =>
       unusableAddress(address) === null && this.#options.wantsAddress(address);
-    // One more is kept, by which `Discovery` sees that there are too many.
+    // Keep one address beyond the limit, so that `Discovery` can warn that there are too many.
     return peer && { ...peer, addresses: peer.addresses.filter(isWanted).slice(0, ADDRESSES_MAX + 1) };
   }
 

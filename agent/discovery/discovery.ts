@@ -29,7 +29,7 @@ export interface DiscoveryOptions {
   /** Name of the interface towards the router. */
   readonly uplink: string;
   readonly listed: Listed;
-  /** Default: that of this process. */
+  /** Default: the network namespace of this process. */
   readonly network?: HostNetwork;
 }
 
@@ -73,12 +73,12 @@ export class Discovery {
     return this.#dips;
   }
 
-  /** Null: there is none, or none has been read yet. */
+  /** Null: no roster is configured, or it has not been read yet. */
   get roster(): Roster | null {
     return this.#rosterFile?.content ?? null;
   }
 
-  /** Faults that an operator must mend, one sentence each. */
+  /** Faults that an operator must fix, one sentence each. */
   warnings(): readonly string[] {
     const problem = this.#rosterFile?.problem ?? null;
     if (problem === null) return this.#leftOut;

@@ -16,7 +16,7 @@ export const rosterSchema = z.object({
   hold: hold.extend({ sources: prefixes }),
   /** Addresses of the cluster's nodes. Present if the backends' networks may be others than `hold.sources`. */
   nodes: prefixes.exactOptional(),
-  /** By identity. */
+  /** Names and held destinations of the backends, by identity. */
   machines: z.record(z.string(), z.object({ name: z.string(), hold: z.array(hold).readonly() })),
 });
 

@@ -58,7 +58,7 @@ export interface CopyRoute {
   readonly packetBytes: number;
 }
 
-const isIpv4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // it has four
+const isIpv4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // length is 4
 
 export class CopyWriter {
   readonly #route: CopyRoute;
@@ -69,7 +69,7 @@ export class CopyWriter {
   readonly #fromBackend: VxlanFrame;
   /** Number of fragmented datagrams. */
   #fragmented = 0;
-  /** Identification of the newest one. */
+  /** IP identification of the last fragmented datagram. */
   #id = 0;
 
   constructor(route: CopyRoute) {
@@ -87,7 +87,7 @@ export class CopyWriter {
     const totalBytes = VXLAN_PACKET_AT + length;
     const { format } = this.#tunnel.set(this.#route.format(), this.#isIpv4 ? 4 : 6, 0, this.#route.sourcePort);
     const outerBytes = overheadBytes(format, this.#hasIpv6Tunnel);
-    // The interface of a backend on this host may take no more than the tunnel does.
+    // The interface of a local target may have an MTU as small as the tunnel's.
     const roomBytes = this.#route.mtuBytes - outerBytes - (this.#isIpv4 ? IPV4_HEADER_BYTES : IPV6_HEADER_BYTES);
     const isWhole = totalBytes <= roomBytes;
     const extraBytes = isWhole || this.#isIpv4 ? 0 : FRAGMENT_HEADER_BYTES;
@@ -99,7 +99,7 @@ export class CopyWriter {
       const bytes = Math.min(eachBytes, totalBytes - start);
       const at = this.#reserve(out, outerBytes, bytes + extraBytes);
       if (at < 0) {
-        out.count = first; // no target needs a part of a copy
+        out.count = first; // an incomplete copy is useless
         out.usedBytes = usedBytes;
         return false;
       }
@@ -118,8 +118,8 @@ export class CopyWriter {
   }
 
   /**
-   * Copies of several backends reach a target with one source address, and their fragments must not be mixed. With IPv6
-   * each backend has its own numbers. With IPv4 it counts in its own steps, so that equal numbers hardly ever meet.
+   * Returns the next IP identification. Copies of several backends reach a target with one source address, so their ids
+   * must differ. IPv6: each backend has its own range. IPv4: each has its own stride, so collisions are rare.
    */
   #nextId(): number {
     const { sourcePort } = this.#route;
@@ -173,7 +173,7 @@ export class CopyWriter {
     view.setUint32(at + IPV6_HEADER_BYTES + 4, this.#id >>> 0);
   }
 
-  /** Writes the checksum of the datagram at `at`, which IPv6 requires. Its packet is taken from where it is whole. */
+  /** Writes the UDP checksum, which IPv6 requires. It sums the original packet, as the copy may be fragmented. */
   #writeChecksum(view: DataView, at: number, packets: DataView, offset: number, length: number): void {
     const { source, target } = this.#route;
     let sum = PROTOCOL_UDP + VXLAN_PACKET_AT + length + sumWords(view, at, VXLAN_PACKET_AT);

@@ -1,4 +1,4 @@
-/** Rows of the tables about mirror sessions: backends of this host that are mirrored, and backends that get copies. */
+/** Table of mirror sessions: backends of this host that are mirrored, and backends that get copies. */
 import type { DipId } from "../../../lib/core/brands.js";
 import type { HostMirrorItem, HostMirrorSourceItem } from "../../../lib/dataplane/host-items.js";
 import { addressWords } from "../../../lib/packet/address-words.js";

@@ -4,10 +4,9 @@
  *     backend's interface --tap, every 20 ms--> copy --> VXLAN --> target
  *     packets that pass this process ------------^
  *
- * (O1) The backend notices nothing: its packets take their usual way, and the kernel forwards offloaded flows as
- * before.
+ * (O1) Mirroring is transparent: the backend's packets use their usual path, and offloaded flows stay in the kernel.
  *      Without a tap (built-in network; the server itself as a backend) its flows pass this process meanwhile.
- * (O2) At most `packetsPerSecond` packets are copied, and what waits is bounded by the tap. The others are counted.
+ * (O2) At most `packetsPerSecond` packets are copied, and the tap's buffer bounds the backlog. The rest is counted.
  * (O3) A session ends at `until`, whether a Manager can be reached or not.
  * (O4) Copies are never copied again, whatever sessions the tables have.
  */
@@ -22,29 +21,29 @@ import { COPY_SOURCES, isCopy } from "./is-copy.js";
 import type { MirrorTable } from "./mirror-table.js";
 
 /**
- * After a pause, copies of this many ms may be made at once. More would overflow queues on the way to the target; the
- * tap keeps the packets meanwhile.
+ * Maximum burst of copies, in ms at the session's rate. More would overflow queues on the path to the target. The tap
+ * buffers the other packets.
  */
 const BURST_MS = 100;
-/** Without a tap nothing keeps the packets. Copies of this many ms may then be made in advance. */
+/** Without a tap nothing buffers packets, so a session may overdraw its allowance by this many ms at its rate. */
 const ADVANCE_MS = 1_000;
-/** First source port of copies. Each backend has its own port, which keeps its copies in order on the way. */
+/** First UDP source port of copies. Each backend has its own port, so that the network keeps its copies in order. */
 const SOURCE_PORT = 49_152;
-/** Room for packets from a tap: one super-packet in short segments. */
+/** Size of the batch for packets from a tap: enough for one GSO packet, cut into short segments. */
 const SEEN = { packets: 1_024, bytes: 1 << 18 };
 /** Room for copies, which leave with the next tick. */
 const COPIES = { packets: 8_192, bytes: 1 << 23 };
-/** Maximum number of copies sent at once: half of the room that the interface of the network has. */
+/** Maximum number of copies sent at once: half of the queue of the network interface. */
 const SENT_AT_ONCE = 1_024;
 
-/** All packets of a backend, also those that the kernel forwards by itself. */
+/** Source of all packets of a backend, including those that the kernel forwards by itself. */
 export interface PacketTap {
   /**
    * Appends the next packet, or all segments of the next super-packet, to the empty batch. A link of 1 means "to the
    * backend", 0 "from it". Returns their number, 0 if no packet waits.
    */
   receive(batch: PacketBatch): number;
-  /** Number of packets that found no room since the last call. */
+  /** Returns the number of packets that the tap has dropped since the last call, because its buffer was full. */
   takeLost(): number;
 }
 
@@ -64,7 +63,7 @@ export interface MirrorsOptions {
   readonly send: (copies: PacketBatch) => void;
 }
 
-/** A session for operators. */
+/** State of a mirror session, as operators see it. */
 export interface MirrorState {
   readonly tenant: string;
   readonly dip: IpAddress;
@@ -90,13 +89,13 @@ interface Batches {
   /** Packets from a tap. */
   readonly seen: PacketBatch;
   readonly copies: PacketBatch;
-  /** Refers to some of `copies`. */
+  /** Batch for one send. It shares the memory of `copies`, and refers to some of its packets. */
   readonly part: PacketBatch;
 }
 
 function newBatches(): Batches {
   const copies = new PacketBatch(COPIES);
-  const memory = copies.arena.buffer as ArrayBuffer; // it has created its memory by itself
+  const memory = copies.arena.buffer as ArrayBuffer; // the batch has allocated this buffer itself
   return { seen: new PacketBatch(SEEN), copies, part: new PacketBatch({ packets: SENT_AT_ONCE, memory }) };
 }
 
@@ -200,7 +199,7 @@ export class Mirrors {
   #copy(session: Session, batch: PacketBatch, index: number, isToBackend: boolean): void {
     const { counts, writer } = session;
     const { copies } = (this.#batches ??= newBatches());
-    session.allowance--; // also for copies, so that they cannot keep `#read` busy
+    session.allowance--; // skipped copies count too, so that they cannot keep `#read` busy
     if (isCopy(batch, index)) return;
     if (!writer.write(batch, index, isToBackend, copies)) {
       counts.missed++;
@@ -222,7 +221,7 @@ export class Mirrors {
     copies.clear();
   }
 
-  /** Follows the tables. A session that goes on keeps its counts. */
+  /** Rebuilds the sessions from the tables. A session that continues keeps its counts. */
   #update(): void {
     const { table, dipOf, generation } = this.#options;
     this.#generation = generation();
@@ -248,7 +247,7 @@ export class Mirrors {
     this.#batches = null;
   }
 
-  /** Null: the locators of both backends have different families, so that no outer header leads there. */
+  /** Returns null if the locators of backend and target have different address families, so no tunnel is possible. */
   #writerFor(item: HostMirrorItem, dip: HostDipItem): CopyWriter | null {
     const words = (address: IpAddress): Int32Array => addressWords(address)!; // the decoder has checked it
     const target = words(item.targetAddress);
@@ -280,4 +279,4 @@ export class Mirrors {
   }
 }
 
-const isFamily4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // it has four
+const isFamily4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // length is 4

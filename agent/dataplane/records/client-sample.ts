@@ -1,6 +1,6 @@
 /**
  * Traffic by remote address during a window of some seconds. It is the difference between two readings of the flows'
- * histories, so packets cost nothing more while it is taken.
+ * histories, so the measurement adds no cost per packet.
  */
 import { COUNT_NAMES, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import type { NatState } from "../flows/nat-state.js";
@@ -10,7 +10,7 @@ import { BACKEND, REMOTE } from "./flow-history.js";
 /** Flows of one counter with one remote address. */
 export interface ClientCounts {
   readonly counter: number;
-  /** IPv4 address as a number, or IPv6 address as text: its number may get another meaning within the window. */
+  /** IPv4 address as a number, or IPv6 address as text, since its number may be reused within the window. */
   readonly remote: number | string;
   open: number;
   readonly counts: Counts;
@@ -42,7 +42,7 @@ export class ClientSample {
     if (this.#has(entry)) this.#clientOf(entry).counts[COUNT_NAMES[event]!]++;
   }
 
-  /** Adds the traffic of a flow within the window. The entry may then get another flow. */
+  /** Adds a flow's traffic within the window to its client. The entry may then be reused for another flow. */
   addFlow(entry: number): void {
     if (!this.#has(entry)) return;
     for (let at = 0; at < STRIDE; at++) {

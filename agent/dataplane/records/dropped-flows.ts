@@ -1,6 +1,6 @@
 /**
  * Records of flows whose packets this host drops without a NAT entry: a security group forbids them, no port is free,
- * or nothing takes their port. They have a ring of their own, so that a port scan does not replace records of
+ * or their port has no endpoint. They have their own ring buffer, so that a port scan does not evict records of
  * connections.
  */
 import { DROP, DROP_REASONS, type DropReason } from "../../../lib/dataplane/drop-reasons.js";
@@ -39,7 +39,7 @@ export class DroppedFlows {
     if (isOn) for (const reason of REASONS) this.#isTracked[DROP[reason]] = 1;
   }
 
-  /** Notes a dropped packet. `reason`: index in `DROP_REASONS`. `wallMs`: time in ms since 1970. */
+  /** Records a dropped packet. `reason`: index in `DROP_REASONS`. `wallMs`: time in ms since 1970. */
   track(header: PacketHeader, reason: number, isFromBackend: boolean, dipId: number, wallMs: number): void {
     if (this.#isTracked[reason] === 0) return;
     const index = hashOf(header) & (RECENT - 1);

@@ -19,7 +19,7 @@ export class EndedFlows {
   readonly words: Int32Array;
   readonly #capacity: number;
   readonly #parts: RecordParts;
-  /** Number of records since the ring was empty, and how many of them are on disk. */
+  /** Total number of records written to the ring, and how many of them were copied to disk. */
   #written = 0;
   #copied = 0;
   #seed = 0;
@@ -55,7 +55,7 @@ export class EndedFlows {
 
   // ---- copy on disk ----
 
-  /** Continues with the records of a former process. `seed`: a number for the format and the cluster. */
+  /** Restores the records that a previous process has saved. `seed`: checksum seed for the format and the cluster. */
   inherit(bytes: Uint8Array, seed: number): void {
     this.#seed = seed;
     const former = new Int32Array(Math.floor(bytes.length / RECORD_BYTES) * RECORD_WORDS);

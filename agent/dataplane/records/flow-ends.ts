@@ -60,14 +60,14 @@ export const END_RETURNED_FULL = 17;
 export const isClosedBySide = (end: number): boolean => end <= END_REMOTE_RESET;
 
 /**
- * True if the flow did not end as both sides wanted. UDP flows always end by a timer, and a client that uses its port
- * again has given up the flow before.
+ * True if the flow ended abnormally. UDP flows always end by a timer, and a client that reuses its port has already
+ * abandoned the old flow, so neither is a failure.
  */
 export const isFailure = (end: number, protocol: number): boolean =>
   !AS_WANTED.includes(end) && !(end === END_IDLE && protocol !== PROTOCOL_TCP);
 const AS_WANTED: readonly number[] = [END_OWN_CLOSE, END_REMOTE_CLOSE, END_REPLACED];
 
-/** End of an entry whose lifetime is over, or whose connection is closed. */
+/** Returns the index in `FLOW_ENDS` for an entry that has expired, or whose connection is closed. */
 export function endOf(nat: NatState, entry: number): number {
   switch (nat.state(entry)) {
     case HALF_OPEN:

@@ -2,7 +2,7 @@
  * History of each open flow: its times, bytes and repeated segments. `flow-record.ts` makes a readable record of it,
  * and keeps it when the flow ends.
  *
- * Every packet of a flow changes its history, so that all words that a packet needs lie in one cache line. Side 0 is
+ * Every packet of a flow updates its history, so all words that a packet needs lie in one cache line. Side 0 is
  * the remote, side 1 the backend of this host. Times are ms modulo 2^32. Most are kept as the time since the first
  * packet plus 1; 0 means that it has not happened.
  */
@@ -16,10 +16,10 @@ export const REMOTE = 0;
 export const BACKEND = 1;
 
 const SHIFT = 4; // 16 words per flow, for every packet
-/** Packets of the side, times `PACKET`, plus their bytes: those that are not in the totals yet. */
-const COUNTED = 0; // two words: of the remote, and of the backend; also below
+/** Packets of a side times `PACKET`, plus their bytes, as far as they are not in the totals yet. */
+const COUNTED = 0; // two words, for the remote and the backend; likewise the other fields of a side
 const LAST = 2;
-/** Number behind the last byte that the side has sent. */
+/** TCP sequence number after the last byte that a side has sent. */
 const SENT_UP_TO = 4;
 /** Longest time in ms without a packet, times 16, and the flags below. */
 const STATE = 6;
@@ -30,18 +30,18 @@ const OPENED = 9;
 const FIRST_BYTE = 10;
 const PAUSE_END = 12;
 const CLOSED = 13;
-/** Number of the backend's SYN-ACKs, and the acknowledgement that the last one asks for. */
+/** Number of the backend's SYN-ACKs, and the acknowledgement number that the last one expects. */
 const SYN_ACKS = 14;
 const SYN_ACK_END = 15;
 
 /**
- * One addition counts a packet and its bytes. After 128 packets the word is negative and moves to the totals: by then
- * the bytes, at most 65,535 each, have not reached the packets.
+ * One addition counts a packet and its bytes. After 128 packets the word is negative and is added to the totals. Until
+ * then the bytes, at most 65,535 per packet, cannot overflow into the packet count.
  */
 const PACKET_SHIFT = 24;
 const PACKET = 1 << PACKET_SHIFT;
 
-// 16 words per flow, for rare events. Totals have two words for each side in each of these.
+// Offsets in `#rare`, 16 words per flow for rare events. The first four fields have one word for each side.
 const PACKETS = 0;
 const BYTES = 2;
 const HIGH_BYTES = 4;
@@ -56,7 +56,7 @@ const LATER_FRAGMENTS = 12;
 /** 1 once a datagram of the flow was fragmented. */
 const IS_FRAGMENTED = 14;
 
-// Flags in STATE. The first two are for the remote; shifted by one, for the backend.
+// Flags in STATE, for the remote. Shifted left by one bit, they are those of the backend.
 const HAS_DATA = 1;
 const HAS_SENT = 4;
 const HAS_ALL = HAS_DATA | HAS_SENT;
@@ -68,7 +68,7 @@ const HIGH = 0x1_0000_0000;
 /** Acknowledgements are sent within 500 ms (RFC 1122 §4.2.3.2). */
 const SILENT_MS = 1_000;
 
-/** Differences between this and 2^32 are below 0. */
+/** Time differences from this value up to 2^32 are negative ones that have wrapped around. */
 const BEFORE_FIRST = HIGH - 60_000;
 
 /**
@@ -94,7 +94,7 @@ export interface FlowTimes {
 export class FlowHistory {
   readonly #words: Int32Array;
   readonly #rare: Int32Array;
-  /** False: only packets and the numbers of the remote are noted. */
+  /** False: only packets, bytes and the remote's sequence numbers are recorded. */
   readonly #isOn: boolean;
 
   constructor(entries: RecordAllocator, isOn: boolean) {
@@ -148,7 +148,7 @@ export class FlowHistory {
     if ((flags & HAS_ALL) !== HAS_ALL) this.#first(at, side, dataBytes > 0 ? HAS_ALL : HAS_SENT, now);
   }
 
-  /** Counts the further segments of a packet that the kernel has joined. `segmentBytes`: data bytes of each. */
+  /** Counts the further segments of a packet that the kernel has coalesced. `segmentBytes`: payload bytes of each. */
   countJoined(entry: number, side: number, header: PacketHeader, segmentBytes: number): void {
     const headerBytes = header.payloadOffset - header.offset;
     const further = Math.ceil((header.totalBytes - headerBytes) / segmentBytes) - 1;
@@ -170,7 +170,7 @@ export class FlowHistory {
     rare[at + HIGH_BYTES + side]! += Math.floor(sum / HIGH);
   }
 
-  /** Notes the time since the last packet of either side, if it is the longest one so far. */
+  /** Records the time since the last packet of either side, if it is the longest one so far. */
   #pause(at: number, now: number): void {
     const words = this.#words;
     this.#trackPause(at, Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0), now);
@@ -184,7 +184,7 @@ export class FlowHistory {
     words[at + PAUSE_END] = this.#since(at, endMs);
   }
 
-  /** Notes that the side has sent its first segment, or its first data. */
+  /** Records that the side has sent its first segment, or its first data. */
   #first(at: number, side: number, what: number, now: number): void {
     const words = this.#words;
     const flags = what << side;
@@ -242,18 +242,18 @@ export class FlowHistory {
     this.#rare[at + PAUSE_BEFORE_CLOSE] = summary.pauseBeforeCloseMs;
   }
 
-  /** Notes that the flow has had no packet until `untilMs`. */
+  /** Records that the flow was idle until `untilMs`, which may be its longest pause. */
   quiet(entry: number, untilMs: number): void {
     if (this.#isOn) this.#pause(entry << SHIFT, untilMs | 0);
   }
 
-  /** Notes data that the kernel has forwarded. `atMs`: time of the newest packet. */
+  /** Records that the kernel has forwarded payload of this side. `atMs`: time of the newest packet. */
   hasData(entry: number, side: number, atMs: number): void {
     const at = entry << SHIFT;
     if (this.#isOn && (this.#words[at + STATE]! & (HAS_DATA << side)) === 0) this.#first(at, side, HAS_ALL, atMs);
   }
 
-  /** Number behind the last byte that the remote has sent; that of the backend is known only with a whole history. */
+  /** Returns the sequence number after the side's last byte. The backend's is tracked only if flow records are on. */
   sentUpTo(entry: number, side: number): number {
     return this.#words[(entry << SHIFT) + SENT_UP_TO + side]!;
   }
@@ -263,16 +263,16 @@ export class FlowHistory {
   }
 
   /**
-   * Sets this number to what the other side has acknowledged, after packets that the kernel has forwarded. If it grows,
-   * they had data. `lastMs`: time of the newest one.
+   * Sets the side's `sentUpTo` to what the other side has acknowledged, after packets that the kernel has forwarded. If
+   * it grows, those packets had payload. `lastMs`: time of the newest one.
    */
   acknowledged(entry: number, side: number, upTo: number, lastMs: number): void {
-    const hasBegun = (this.#words[(entry << SHIFT) + STATE]! & (HAS_SENT << side)) !== 0; // else it was unknown
+    const hasBegun = (this.#words[(entry << SHIFT) + STATE]! & (HAS_SENT << side)) !== 0; // else `sentUpTo` is unset
     if (hasBegun && ((upTo - this.sentUpTo(entry, side)) | 0) > 0) this.hasData(entry, side, lastMs);
     this.setSentUpTo(entry, side, upTo);
   }
 
-  /** Notes a SYN-ACK of the backend with this sequence number. */
+  /** Records a SYN-ACK of the backend with this sequence number. */
   sentSynAck(entry: number, sequence: number): void {
     this.#words[(entry << SHIFT) + SYN_ACKS]!++;
     this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
@@ -291,7 +291,7 @@ export class FlowHistory {
     return this.hasSynAck(entry) && (ack | 0) === this.#words[(entry << SHIFT) + SYN_ACK_END];
   }
 
-  /** True if `ack` acknowledges the backend's last SYN-ACK, and fewer than `bytes` behind it. */
+  /** True if `ack` acknowledges the backend's last SYN-ACK, and fewer than `bytes` bytes after it. */
   followsSynAck(entry: number, ack: number, bytes: number): boolean {
     return (ack - this.#words[(entry << SHIFT) + SYN_ACK_END]!) >>> 0 < bytes;
   }
@@ -304,14 +304,14 @@ export class FlowHistory {
     );
   }
 
-  /** The handshake is complete. One that this host has seen counts at least 1 ms, and others nothing. */
+  /** Records the end of the handshake. Its duration is at least 1 ms if this host saw it (`wasSeen`), else may be 0. */
   opened(entry: number, nowMs: number, wasSeen: boolean): void {
     const at = entry << SHIFT;
     if (!this.#isOn || this.#words[at + OPENED] !== 0) return;
     this.#words[at + OPENED] = Math.max(this.#since(at, nowMs), wasSeen ? 2 : 1);
   }
 
-  /** Notes the first FIN, or a reset. Call it before the packet is counted. */
+  /** Records the first FIN, or a reset. Call it before the packet is counted. */
   closed(entry: number, nowMs: number): void {
     if (!this.#isOn) return;
     const words = this.#words;
@@ -324,13 +324,13 @@ export class FlowHistory {
     );
   }
 
-  /** Counts a fragment without ports and data. */
+  /** Counts a fragment other than the first as a packet. Its bytes are not counted. */
   countFragment(entry: number, side: number): void {
     this.#rare[(entry << SHIFT) + PACKETS + side]!++;
     this.#rare[(entry << SHIFT) + LATER_FRAGMENTS + side]!++;
   }
 
-  /** Notes the first fragment of a datagram. */
+  /** Marks the flow as having fragmented datagrams. */
   fragmented(entry: number): void {
     this.#rare[(entry << SHIFT) + IS_FRAGMENTED] = 1;
   }
@@ -346,7 +346,7 @@ export class FlowHistory {
     return answers >= this.packets(entry, BACKEND) - this.#rare[at + BACKEND]!;
   }
 
-  /** Notes the address of the MUX that sent the first packet, as its number. */
+  /** Records the MUX that sent the first packet. `mux`: its address number (`addresses.ts`). */
   cameBy(entry: number, mux: number): void {
     if (this.#isOn) this.#rare[(entry << SHIFT) + MUX] = mux;
   }
@@ -400,7 +400,7 @@ export class FlowHistory {
     return Math.max(0, side === REMOTE ? run : -run);
   }
 
-  /** One side has sent at least two packets, and the other has been silent for a second. */
+  /** True if one side has sent at least two packets in a row, and the other has been silent for a second. */
   lacksAnswer(entry: number, nowMs: number): boolean {
     if (!this.#isOn) return false;
     const at = entry << SHIFT;

@@ -37,7 +37,7 @@ export interface FlowSide {
 export interface HostFlow {
   /** Direction of the first packet, with the addresses that the outside sees. */
   readonly tuple: FiveTuple;
-  /** The same as the backend of this host sees it. */
+  /** `tuple` as the backend of this host sees it. */
   readonly inside: FiveTuple;
   /** True if the backend opened the flow. */
   readonly isOutbound: boolean;
@@ -47,9 +47,9 @@ export interface HostFlow {
   readonly mux: IpAddress | null;
   /** Null: the flow is open. */
   readonly end: FlowEnd | null;
-  /** Times in ms since 1970; null: it has not happened. */
+  /** This time and the following ones are in ms since 1970; null: the event has not happened. */
   readonly firstPacketAtMs: number;
-  /** End of the handshake. The time of the first packet if the handshake was before it. */
+  /** End of the handshake, or the time of the first packet if this host did not see the handshake. */
   readonly openedAtMs: number | null;
   /** First FIN, or reset. */
   readonly closedAtMs: number | null;
@@ -91,7 +91,7 @@ const ENDED = 3;
 const OPENED = 4;
 const CLOSED = 5;
 const PAUSE_END = 6;
-const FIRST_BYTE = 7; // two words: of the remote, and of the backend; also below
+const FIRST_BYTE = 7; // two words, for the remote and the backend; likewise the other fields of a side
 const LAST = 9;
 const PAUSE_BEFORE_CLOSE = 11;
 const LONGEST_PAUSE = 12;
@@ -102,13 +102,13 @@ const UNANSWERED = 21;
 const DROPPED = 23;
 /** `protocol | direction << 8 | end << 16 | tcpFlags << 24`; `end` is an index in `FLOW_ENDS` plus 1, or 0. */
 const STATE = 24;
-/** Bit of that word: the flow is carried, and has the address of its source in place of its MUX's. */
+/** Flag in `STATE`: the backend is agentless, and `MUX_ADDRESS` holds the source address that it sees. */
 const IS_CARRIED = 0x200;
 const QUEUE = 25;
 const LIFETIME = 26;
 const VIP_ID = 27;
 const DIP_ID = 28;
-/** Two ports per word: as outside, and as inside. */
+/** Two ports per word: the high half as seen on the wire, the low half as the backend sees it. */
 const REMOTE_PORTS = 29;
 const OWN_PORTS = 30;
 /** Lengths of the last repeated packets, 16 bits each: of the remote, and of the backend. */
@@ -403,7 +403,7 @@ export function hasEventIn(words: Int32Array, at: number, fromMs: number, untilM
 }
 const EVENTS = [ENDED, CLOSED, LAST, LAST + 1] as const;
 
-/** The flow was reset, or a timer or an operator ended it, or the other side does not answer repeated segments. */
+/** True if the flow was reset or ended by a timer or an operator, or if retransmissions get no answer. */
 export function hasFailed(words: Int32Array, at: number): boolean {
   const end = ((words[at + STATE]! >>> 16) & 0xff) - 1;
   if (end >= 0) return isFailure(end, protocolOf(words, at));

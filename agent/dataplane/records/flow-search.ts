@@ -43,7 +43,7 @@ export interface FlowFilter {
 }
 
 export interface FoundFlows {
-  /** Those with the latest packet or end come first. */
+  /** Matching flows, sorted by their last packet or end, newest first. */
   readonly flows: readonly HostFlow[];
   /** True if more flows match. */
   readonly hasMore: boolean;
@@ -63,7 +63,7 @@ export function findFlows(parts: SearchParts, filter: FlowFilter, limit: number,
     if (!nat.isLive(entry) || isAborted(nat, entry)) continue; // an aborted flow has its record already
     const isClosed = nat.isClosed(entry);
     if (filter.state !== undefined && isClosed !== (filter.state === "ended")) continue;
-    // A late agent may miss the last ACK.
+    // An agent that lags behind the kernel's log may miss the last ACK, so two FINs count as closed.
     if (filter.state === "open" && (isRemnant(nat, entry) || hasBothFins(nat, entry))) continue;
     const end = isClosed ? endOf(nat, entry) : NOT_FOUND;
     writeRecord(parts, entry, { nowMs, wallMs: nowMs + endedFlows.wallAheadMs, end }, words, 0);

@@ -1,8 +1,8 @@
 /**
  * Traffic by VIP, backend and client for operators (docs/reference/diagnostics.md). Packets only increase
- * `HostCounters`. Open flows, rates and clients are computed when somebody asks:
+ * `HostCounters`. Open flows, rates and clients are computed on request, from two readings:
  *
- *     begin: the kernel's numbers, first reading --window--> finish: the kernel's numbers, second reading, open flows
+ *     begin: read the kernel's and the host's counters --window--> finish: read them again, count open flows
  */
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
@@ -26,7 +26,7 @@ interface Flows {
   readonly recent: Counts;
 }
 
-/** A VIP and a backend may have several of these, which add up. */
+/** Traffic of one counter. A VIP and a backend may have several counters, which add up. */
 export interface MemberTraffic extends Flows {
   readonly dipId: DipId;
   /** Counts since the start of this process. */
@@ -67,7 +67,7 @@ export class VipTraffic {
     for (let at = 0; at < samples.length; at++) samples[at]!.addFlow(entry);
   }
 
-  /** Begins a window. Both of its ends examine all flows, which takes some ms. */
+  /** Begins a measurement window. Beginning and finishing each scan all flows, which takes some ms. */
   begin({ has, withClients }: TrafficFilter, beginMs: number): FinishWindow {
     const { nat, addresses, counters } = this.#parts;
     const isWanted = (counter: number): boolean =>
@@ -95,7 +95,7 @@ export class VipTraffic {
     const members = new Map<number, MemberTraffic>();
     for (const [counter, total] of totals) {
       const old = before.get(counter) ?? noCounts();
-      // A counter that was freed within the window has begun again.
+      // A counter that was freed and reused within the window has restarted at 0.
       const recent = countsOf((name) => Math.max(0, total[name] - old[name]));
       members.set(counter, { ...this.#flowsOf(counter), dipId: counters.dipId(counter), open: 0, total, recent });
     }

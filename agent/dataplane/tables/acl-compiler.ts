@@ -1,6 +1,6 @@
 /**
- * Compiles security groups to ACLs for the kernel. In a group the first rule that matches decides, and in an ACL the
- * longest prefix. Both agree without the rules whose prefix lies within that of an earlier rule, which never decide.
+ * Compiles security groups to ACLs for the kernel. In a group the first matching rule decides, and in an ACL the
+ * longest prefix. The two agree once shadowed rules, whose prefix lies within that of an earlier rule, are left out.
  */
 import { type Acl, ACL_ENTRIES_MAX, OPEN } from "../../../lib/dataplane/acl.js";
 import { NO_ADDRESS } from "./addresses.js";
@@ -23,7 +23,7 @@ export class AclCompiler {
   /** Results of `edgesOf`, by the names of the groups. */
   readonly #edges = new Map<string, readonly number[]>();
   /**
-   * Number of rules that it may still examine. It bounds the time for which packets wait, and the size of all ACLs.
+   * Number of rules that may still be compiled. It bounds the time for which packets wait, and the size of all ACLs.
    */
   #budget = ACL_ENTRIES_MAX;
 
@@ -59,7 +59,7 @@ export class AclCompiler {
     return edges;
   }
 
-  /** Returns the lowest port from which on, up to this one, no rule makes a difference. They share an ACL. */
+  /** Returns the first port of the interval around `port` in which the same rules match. Its ports share an ACL. */
   #firstLike(named: readonly string[], port: number): number {
     return this.edgesOf(named).reduce((first, edge) => (edge <= port && edge > first ? edge : first), 0);
   }

@@ -8,9 +8,9 @@
  * overlap.
  *
  * Invariants
- *  (A1) Both addresses of a packet are kept while the pipeline works on it, from `resolve` to `unresolve`. A packet and
- *       the one that it quotes may share addresses.
- *  (A2) A number that is kept means the same address until it is released as often as it was kept.
+ *  (A1) Numbers are reference-counted. A packet holds a reference to both of its addresses from `resolve` to
+ *       `unresolve`. A packet and the one that it quotes may share addresses.
+ *  (A2) A number means the same address until every `keep` has been matched by a `release`.
  *  (A3) IPv6 addresses are found by a keyed hash, so that senders cannot make them collide.
  */
 import type { IpAddress, Ipv4 } from "../../../lib/core/brands.js";
@@ -34,7 +34,7 @@ export const NO_ADDRESS = 0;
 
 const THIS_NETWORK = 0xff00_0000 | 0;
 
-/** The number means an IPv6 address. */
+/** True if the address number is that of an IPv6 address. */
 export const isIpv6Number = (number: number): boolean => (number & THIS_NETWORK) === 0;
 
 export class Addresses {
@@ -82,8 +82,8 @@ export class Addresses {
   }
 
   /**
-   * Sets the packet's `source` and `destination` from its inner header, and keeps them until `unresolve`. False: a
-   * packet may not have one of the addresses, or there is no room; then nothing is kept.
+   * Sets the packet's `source` and `destination` from its inner header, and holds references to them until `unresolve`.
+   * Returns false, and holds none, if an address is not allowed in packets or the table is full.
    */
   resolve(packet: AddressedPacket): boolean {
     const { inner } = packet;
@@ -107,7 +107,7 @@ export class Addresses {
     return true;
   }
 
-  /** Ends `resolve`. Numbers that nothing else keeps are free again. */
+  /** Releases the references of `resolve`. Numbers without other references are freed. */
   unresolve({ inner, source, destination }: AddressedPacket): void {
     if (inner.family === 4) return;
     this.release(source);
@@ -134,7 +134,7 @@ export class Addresses {
     this.records.free(number - 1);
   }
 
-  /** Number of an address in text. It is kept once. `NO_ADDRESS`: the text is no address, or there is no room. */
+  /** Returns the address's number, and adds a reference. `NO_ADDRESS`: the text is invalid, or the table is full. */
   take(text: string): number {
     const words = addressWords(text);
     if (words === null) return NO_ADDRESS;
@@ -150,7 +150,7 @@ export class Addresses {
     return number;
   }
 
-  /** Number of an address in text if it has one, else `NO_ADDRESS`. Nothing is kept. */
+  /** Returns the address's number if it has one, else `NO_ADDRESS`. Adds no reference. */
   find(text: string): number {
     const words = addressWords(text);
     if (words === null) return NO_ADDRESS;
@@ -186,7 +186,7 @@ export class Addresses {
     return this.#hasher.ipv4(this.#hasher.ipv4(a, b, c, 0, 0), d, 0, 0, 0);
   }
 
-  /** Number of the address. A new one is not kept yet. */
+  /** Looks up or allocates the number of an IPv6 address. A new number has no references yet. */
   #numberOf(a: number, b: number, c: number, d: number): number {
     const hash = this.#hash(a, b, c, d);
     const index = this.#index.find(hash, a, b, c, d);

@@ -12,7 +12,7 @@ interface Measured extends Prefix {
 
 export class DestinationFilter {
   readonly priority: number;
-  /** Longest first; null: all addresses. */
+  /** Destination prefixes, longest first; null: all addresses. */
   readonly #destinations: readonly Measured[] | null;
   readonly #except: readonly Measured[];
   readonly #acls = new Map<boolean, Acl>();
@@ -29,7 +29,7 @@ export class DestinationFilter {
     return bits === NO_MATCH || firstMatch(this.#except, addresses, remote) !== NO_MATCH ? NO_MATCH : bits;
   }
 
-  /** The same for the kernel, for one family. The rank is one more than `match` returns. */
+  /** Returns the filter as a kernel ACL for one address family. An entry's rank is the result of `match` plus 1. */
   acl(isIpv6: boolean): Acl {
     const acl = this.#acls.get(isIpv6) ?? this.#compile(isIpv6);
     this.#acls.set(isIpv6, acl);

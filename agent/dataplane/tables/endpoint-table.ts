@@ -21,7 +21,7 @@ const SEVERAL = -2;
 
 type GatedEndpoint = HostEndpointItem & { readonly poolId: PoolId };
 
-/** "holding": closed, but its connections wait for the next lease (`member-gates.ts`, G4). */
+/** "holding": packets are dropped, but connections survive until the next lease (`member-gates.ts`, G4). */
 export type GateState = "open" | "holding" | "closed";
 
 export class EndpointTable {
@@ -36,7 +36,7 @@ export class EndpointTable {
   readonly #byDipPort = new Map<number, readonly number[]>();
   /** Ids of DIPs by (VIP, protocol, port) as one number. */
   readonly #byVipPort = new Map<number, number[]>();
-  /** Ranges are in these two instead. */
+  /** Endpoints with a port range are in these two indexes, and not in the maps above. */
   readonly #rangesOfDip = new RangeIndex();
   readonly #rangesOfVip = new RangeIndex();
   readonly #dipIds: number[] = [];
@@ -109,7 +109,7 @@ export class EndpointTable {
     return this.#sendingFirst.size > 0 && this.#sendingFirst.has(this.#backendOf(dipId));
   }
 
-  /** False for `NOT_FOUND`. */
+  /** True if the endpoint has `sendFirst`: the backend may send a flow's first datagram. False for `NOT_FOUND`. */
   sendsFirst(endpoint: number): boolean {
     return this.#items[endpoint]?.sendFirst === true;
   }
@@ -121,7 +121,7 @@ export class EndpointTable {
     return NOT_FOUND;
   }
 
-  /** An endpoint leads to (DIP, protocol, DIP port). */
+  /** True if an endpoint leads to (DIP, protocol, DIP port). */
   leadsTo(dipId: number, protocol: number, dipPort: number): boolean {
     return this.#leadingTo(dipId, protocol, dipPort) !== NOT_FOUND;
   }
@@ -137,7 +137,7 @@ export class EndpointTable {
     return found !== NOT_FOUND ? found : onlyOf(this.#byDipPort.get(portKey(dipId, known, 0)));
   }
 
-  /** True if no other endpoint goes before this range at one of its ports. */
+  /** True if the range endpoint `record` serves `port`, that is, no other endpoint has precedence there. */
   #takes(record: number, port: number): boolean {
     const { protocol, dipId } = this.#items[record]!; // the indexes have only records in use
     return this.findExact(this.vip(record), protocol, port, dipId) === record;
@@ -170,7 +170,7 @@ export class EndpointTable {
     return this.#items[endpoint]?.floating === true;
   }
 
-  /** Flows of the endpoint do not use FastPath. */
+  /** True if flows of the endpoint must not use FastPath. */
   staysOnMuxes(endpoint: number): boolean {
     return this.#items[endpoint]?.fastpath === false;
   }
@@ -179,12 +179,12 @@ export class EndpointTable {
     return this.#items[endpoint]?.hairpin === "drop";
   }
 
-  /** The endpoint takes no new flows: the drain of the DIP is over, or its gate is closed. */
+  /** True if the endpoint accepts no new flows: the drain of the DIP is over, or its gate is not open. */
   isEnded(endpoint: number): boolean {
     return this.#items[endpoint]?.ended === true || this.#closed.has(endpoint);
   }
 
-  /** True if its open flows go on, at least with the next lease. */
+  /** True if the endpoint's open flows continue, either now or once the next lease arrives. */
   keepsFlows(endpoint: number): boolean {
     return this.#items[endpoint]?.ended !== true && this.gate(endpoint) !== "closed";
   }
@@ -203,7 +203,7 @@ export class EndpointTable {
     return this.#gated;
   }
 
-  /** A new endpoint is open. */
+  /** Returns the state of the endpoint's gate. It is "open" until `setGate` changes it. */
   gate(endpoint: number): GateState {
     return this.#closed.get(endpoint) ?? "open";
   }
@@ -223,14 +223,14 @@ export class EndpointTable {
     return this.#items[endpoint]?.regionOnly === true;
   }
 
-  /** Sets the idle time of the rule on an entry. */
+  /** Sets the idle timeout of the endpoint's rule on a NAT entry. */
   applyIdle(endpoint: number, nat: NatState, entry: number): void {
     const item = this.#items[endpoint];
     const seconds = item?.idleSeconds;
     nat.setIdle(entry, seconds === undefined ? undefined : seconds * 1_000, item?.idleReset !== false);
   }
 
-  /** The backend of the DIP holds this VIP and may send from it. */
+  /** True if the DIP's backend has this VIP as a floating IP, and so may send from it. */
   isFloatingVip(vip: number, dipId: number): boolean {
     return this.#floating.get(this.#backendOf(dipId))?.has(vip | 0) === true;
   }
@@ -284,7 +284,7 @@ export class EndpointTable {
     if (dipIds.length === 0) this.#byVipPort.delete(vipKey);
   }
 
-  /** A DIP in two pools may have two for one port. The order makes the choice the same after a restart. */
+  /** Updates a backend's `sendFirst` endpoints. Two may share a port, so sorting keeps the choice stable on restart. */
   #setSendingFirst(dipId: number, change: (records: readonly number[]) => number[]): void {
     const records = change(this.#sendingFirst.get(dipId) ?? []);
     records.sort((a, b) => this.vipId(a) - this.vipId(b) || this.#items[a]!.port - this.#items[b]!.port); // in use

@@ -1,6 +1,6 @@
 /**
- * Fallbacks of a Maglev slot: the members that get it when others are left out of the table. MUXes leave members out by
- * their own knowledge, and a host that was away has missed the tables of that time. Neither needs to be known here,
+ * Fallbacks of a Maglev slot: the members that get it when others are left out of the table. MUXes leave members out on
+ * their own, and a host that was offline has missed the tables of that time. The host needs to know neither,
  * because Maglev is close to rendezvous hashing. Members walk through their permutations at speeds in proportion to
  * their weights, and the first to arrive at a slot takes it:
  *
@@ -9,14 +9,14 @@
  * Whichever members are missing, the slot therefore goes to the remaining one with the earliest time, or to one of the
  * next: the speeds vary by a few per cent. Only the last free slots of a table go to whichever member has its turn.
  *
- * The carrier DIPs of an agentless member arrive together, in the order of their lots. Those of the slot's own member
- * come first, because the slot stays with that member for as long as it has a carrier.
+ * The carrier DIPs of an agentless member arrive together, ordered by `carrierLot`, a hash. Those of the slot's own
+ * member come first, because the slot stays with that member for as long as it has a carrier.
  */
 import type { TableMember } from "../../../lib/dataplane/host-items.js";
 import { carrierLot, maglevOffset, maglevSkip } from "../../../lib/dataplane/maglev.js";
 import { memberIdOf } from "../../../lib/dataplane/mux-items.js";
 
-/** Time of one step of a carrier's lot. All steps together are shorter than the time between two members. */
+/** Scales `carrierLot` to a tie-breaker that is smaller than the difference between two members' arrival times. */
 const LOT_TIME = 2 ** -50;
 
 export class Fallbacks {

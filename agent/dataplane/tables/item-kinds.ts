@@ -1,4 +1,4 @@
-/** The kinds of items on which each result that the host's tables derive depends. */
+/** For each derived result of the host's tables, the kinds of items whose change invalidates it. */
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 

@@ -22,7 +22,7 @@ export class LocatorTable {
     return record === NOT_FOUND ? NOT_FOUND : this.#slots[record]![0]!; // a record has a DIP
   }
 
-  /** Slots of all DIPs that have the locator of the one in `slot`, which is among them. */
+  /** Returns the slots of all DIPs that share the locator of the DIP in `slot`, including `slot`. */
   sharers(slot: number): readonly number[] {
     return this.#slots[this.#recordOf[slot]!]!; // a slot in use
   }
@@ -31,7 +31,7 @@ export class LocatorTable {
     return this.sharers(slot).length > 1;
   }
 
-  /** True if both DIPs have one locator. `other` may be `NOT_FOUND`. */
+  /** True if both DIPs have the same locator. `other` may be `NOT_FOUND`. */
   isSame(slot: number, other: number): boolean {
     return other !== NOT_FOUND && this.bySlot[slot] === this.bySlot[other];
   }

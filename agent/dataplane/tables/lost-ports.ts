@@ -1,4 +1,4 @@
-/** [pure] Finds the flows that a change takes from members of pools with one active member, or from the kernel. */
+/** [pure] Finds the flows that a table change must end (pools with one active member) or remove from the kernel. */
 import type { DipId } from "../../../lib/core/brands.js";
 import { groupBy } from "../../../lib/core/group-by.js";
 import { hasManyPorts, type HostEndpointItem, type HostItem } from "../../../lib/dataplane/host-items.js";
@@ -6,7 +6,10 @@ import type { PlanStep } from "../../../lib/dataplane/projection-store.js";
 import { lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
 import type { MemberGates } from "./member-gates.js";
 
-/** `present`: all items before the change. A range may get other bounds, and so another key, and keep some ports. */
+/**
+ * Returns the ports that gated endpoints lose. `present`: all items before the change. A range with new bounds may have
+ * a new key and still keep some ports.
+ */
 export function lostGatedPorts(
   steps: readonly PlanStep<HostItem>[],
   present: Iterable<HostItem>,
@@ -31,8 +34,8 @@ const without = (item: HostEndpointItem, others: readonly HostEndpointItem[]): r
   portsWithout(item, others).map((ports) => ({ ...item, ...ports }));
 
 /**
- * Returns the backends whose flows in the kernel may come under a fence that it cannot enforce: its leases name one
- * port each. A fenced range also gets flows when another rule of its VIP leaves.
+ * Returns the backends whose offloaded flows may now belong to a fenced port range. The kernel cannot fence a range,
+ * because its leases cover one port each. A fenced range also gains flows when another rule of its VIP is removed.
  * `present` and `gates` are those before the change.
  */
 export function newlyFencedDips(

@@ -1,19 +1,19 @@
 /**
- * Knowledge of this host about its members: their verdicts, and in pools with one active member who that is. A member
- * of such a pool has a *gate*, and gets packets only while it is open.
+ * Health verdicts of this host's members, and the active member of each pool that has only one. A member of such a
+ * pool has a *gate*, and gets packets only while it is open. A *term* is an epoch with its active member.
  *
  *     Managers --gate item--+                      +--> endpoints, open or closed
  *     MUXes ----term--------+--> gates, verdicts --+--> reports for MUXes
  *     Managers --lease------+          ^           +--> terms for Managers and the disk
- *                                   probes
+ *                                health checks
  *
  * (G1) The later term wins. In a fenced pool only the Managers' term counts.
  * (G2) In a fenced pool the gate is open only during a lease for this very term.
- * (G3) With `onlyUp`, it closes when the member's probes fail, before any MUX knows that.
+ * (G3) With `onlyUp`, the gate closes when the member's health check fails, before any MUX knows that.
  * (G4) A gate that lacks only the next lease *holds* its connections: they get no data, and are not reset. Mostly the
  *      Managers are just busy or restarting, or this agent is, and the clients repeat their segments.
- * (G5) In a pool with commands it is open only for a promoted member (`agent/health/role-changes.ts`). A member that is
- *      active when its pool gets commands counts as one.
+ * (G5) In a pool with commands the gate opens only for a promoted member (`agent/health/role-changes.ts`). A member
+ *      that is active when its pool gets commands counts as promoted.
  */
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { HostGateItem } from "../../../lib/dataplane/host-items.js";
@@ -52,7 +52,7 @@ export class MemberGates {
   readonly #leases = new Map<number, { readonly epoch: number; readonly untilMs: number }>();
   /** (G4) Terms that this process has had no lease for yet. */
   readonly #awaited = new Map<number, { readonly epoch: number; readonly sinceMs: number }>();
-  /** (G5) */
+  /** Members that are promoted, by `keyOf` (G5). */
   readonly #promoted = new Set<string>();
 
   get all(): readonly HostGateItem[] {
@@ -103,8 +103,8 @@ export class MemberGates {
   }
 
   /**
-   * Takes a term that a MUX knows, or that an earlier process of this agent has stored (G1). A heard term has begun,
-   * and is passed on as such. So one that waits for a predecessor's command is ignored.
+   * Adopts a later term that a MUX has sent, or that an earlier process of this agent has stored (G1). An adopted term
+   * is reported as begun, so a term that still waits for the predecessor's `demote` command is ignored.
    */
   hear(poolId: number, { epoch, dipId }: ActiveTerm, isWaiting = false): void {
     const gate = [...this.#gates.values()].find((one) => one.poolId === poolId);
@@ -114,7 +114,7 @@ export class MemberGates {
     this.version++;
   }
 
-  /** Lets the gate's term begin without the Managers. It keeps its epoch, so that it displaces no later term. */
+  /** Begins a waiting term without the Managers. The term keeps its epoch, so that it overrides no later term. */
   endWait({ poolId, active: { epoch, dipId } }: HostGateItem): void {
     this.#heard.set(poolId, { poolId, epoch, dipId });
     this.version++;
@@ -125,7 +125,7 @@ export class MemberGates {
     return [...this.#heard.values()];
   }
 
-  /** Latest term that this host knows of each pool that has had an active member. */
+  /** Latest term that this host knows for each pool that has had an active member. */
   get terms(): readonly PoolTerm[] {
     const byPool = new Map([...this.#gates.values()].map((gate) => [gate.poolId, this.termOf(gate)]));
     return [...byPool].flatMap(([poolId, { epoch, dipId }]) => (epoch === 0 ? [] : { poolId, epoch, dipId }));
@@ -193,7 +193,7 @@ export class MemberGates {
       const { poolId, dipId, active } = gate;
       const verdict = this.#verdicts.get(key)?.verdict ?? null;
       const term = this.termOf(gate);
-      // Reports cannot say that a term waits, and its member must not be promoted yet.
+      // A report cannot mark a term as waiting, so such a term is omitted: its member must not be promoted yet.
       const isWithheld = active.fenced ?? (gate.commands !== undefined && term.waiting);
       return { poolId, dipId, verdict, term: isWithheld ? null : term };
     });

@@ -14,7 +14,7 @@ export interface OutboundVip {
   readonly vip: number;
   readonly groupKey: string;
   readonly filter: DestinationFilter;
-  /** All flows of a DIP leave by the same VIP. */
+  /** True if all flows of a DIP leave by the same VIP. */
   readonly isPaired: boolean;
   /** Idle times in ms; undefined: default of the data plane. */
   readonly tcpIdleMs: number | undefined;
@@ -35,7 +35,7 @@ export class OutboundVips {
   readonly #addresses: Addresses;
   readonly #ofDip = new Map<number, readonly OutboundVip[]>();
   readonly #groupsOfDip = new Map<number, readonly (readonly OutboundVip[])[]>();
-  /** By the key of their group. All members of a pool have equal lists, which may be long. */
+  /** Filters by the key of their group. They are shared, since all members of a pool have the same long lists. */
   readonly #filters = new Map<string, { readonly filter: DestinationFilter; users: number }>();
 
   constructor(addresses: Addresses) {

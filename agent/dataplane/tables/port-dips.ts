@@ -1,13 +1,13 @@
 /**
- * The backends of this host's port DIPs (`HostDipItem.backendId`). A port DIP has its own endpoints, flows and
- * counters. The backend's interface goes by the backend's DIP, and so do the ports and addresses that it sees, which
- * must be unique among the flows of all its DIPs.
+ * Maps port DIPs to their backends. A pool with several members on one backend has a *port DIP* for each, with its own
+ * endpoints, flows and counters (`HostDipItem.backendId`). The interface is looked up by the backend's DIP, and so are
+ * the addresses and ports that the backend sees, which must be unique among the flows of all its DIPs.
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 
 export class PortDips {
-  /** Slot of the backend by the slot of each DIP; a backend has its own. */
+  /** Slot of the backend's DIP, by the slot of each DIP. A DIP that is no port DIP maps to itself. */
   readonly backendSlots: Int32Array;
   /** Ids of backends by the ids of their port DIPs. */
   readonly backendIds = new Map<number, DipId>();

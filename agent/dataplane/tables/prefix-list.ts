@@ -56,7 +56,7 @@ export function isInPrefix(prefix: Prefix, addresses: Addresses, address: number
   );
 }
 
-/** True if every address of `inner` is in `outer`. Both have one family. */
+/** True if every address of `inner` is in `outer`. Both must have the same family. */
 export const includesPrefix = (outer: Prefix, inner: Prefix): boolean =>
   outer.mask.every((mask, at) => (mask & (~inner.mask[at]! | (outer.network[at]! ^ inner.network[at]!))) === 0);
 
@@ -80,7 +80,7 @@ export class PrefixList {
     this.#prefixes = this.#prefixes.filter((prefix) => prefix.text !== text || prefix.tenant !== tenant);
   }
 
-  /** Returns the ACL that passes the addresses of a family which the list does not contain for the tenant. */
+  /** Returns an ACL that allows exactly those addresses of the family that are not in the tenant's prefixes. */
   aclOfOthers(tenant: string, isIpv6: boolean): Acl {
     const name = `${isIpv6} ${tenant}`;
     const acl = this.#acls.get(name) ?? this.#compile(tenant, isIpv6);

@@ -1,4 +1,4 @@
-/** The records of a table that stand for ranges of ports. A host has few of them, so lists are enough. */
+/** Index of the table records that cover a range of ports. A host has few of them, so lists are enough. */
 
 interface PortRange {
   readonly record: number;

@@ -19,7 +19,7 @@ export type SecurityDirection = SecurityRuleItem["direction"];
 /** New flow as the backend sees it. */
 export interface NewFlow {
   readonly direction: SecurityDirection;
-  /** IANA number. */
+  /** IANA protocol number. */
   readonly protocol: number;
   /** Port of the receiver: the backend's for inbound flows, the remote's for outbound ones; 0 for ICMP. */
   readonly port: number;
@@ -32,7 +32,7 @@ export interface NewFlow {
 
 export interface Rule {
   readonly direction: SecurityDirection;
-  /** IANA number; 0: all protocols. */
+  /** IANA protocol number; 0: all protocols. */
   readonly protocol: number;
   readonly ports: readonly (readonly [number, number])[];
   /** Addresses of the peers; null: the rule does not depend on them. */
@@ -137,7 +137,7 @@ function peerMatcher(peer: string, prefix: Prefix | null, addresses: Addresses):
     const group = peer.slice("sg:".length);
     return ({ through }) => through.includes(group);
   }
-  // Probes come from the host, which belongs to no prefix.
+  // Health checks come from the host, which matches no prefix.
   return ({ peer: address, isHealthCheck }) =>
     prefix !== null && !isHealthCheck && isInPrefix(prefix, addresses, address);
 }

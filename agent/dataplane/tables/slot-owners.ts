@@ -43,16 +43,16 @@ const SLOTS_PER_TICK = 262_144;
 /** Longest usual time in ms between the arrival of a table at this host and at a MUX, in either order. */
 const SKEW_MS = 3_000;
 
-/** Stands for all pools in the key of a locator. Pool ids begin with 1. */
+/** Wildcard for the pool id in the key of a locator. Real pool ids begin with 1. */
 const ANY_POOL = 0;
 
 interface KnownTable {
   readonly item: HostTableItem;
-  /** Time in ms at which it came. */
+  /** Time in ms at which the table arrived at this host. */
   readonly sinceMs: number;
-  /** Null: not built yet. */
+  /** The Maglev table; null: not built yet. */
   built: MaglevTable | null;
-  /** Null: not needed yet. */
+  /** Created on first use by `fallbacksOf`. */
   fallbacks: Fallbacks | null;
 }
 
@@ -64,7 +64,7 @@ interface OwnedPool {
 }
 
 export class SlotOwners {
-  /** Owners of the flow of the last `lookUp`, newest first. After `addFallbacks`, those follow. */
+  /** Result of the last `lookUp`: DIP ids of the slot's owners, newest first. `addFallbacks` appends to it. */
   readonly owners = new Int32Array(OWNERS_MAX);
   /** Number of looked-up flows with more than eight owners, and of tables, rules and owners without room (S2). */
   overflowed = 0;
@@ -80,13 +80,13 @@ export class SlotOwners {
   readonly #members: RecordTable;
   readonly #locator: Int32Array;
   readonly #isDown: Uint8Array;
-  /** 0: no limit. */
+  /** Connection limit of each member; 0: no limit. */
   readonly #maxConnections: Uint32Array;
   readonly #candidates = new Int32Array(CANDIDATES_MAX);
   /** Records by locator and pool, with the number of their owners. */
   readonly #locators: RecordTable;
   readonly #uses: Uint32Array;
-  /** Members that MUXes avoid on this host's word, because they have no Manager. */
+  /** Members that this host has reported as down to MUXes, which avoid them without a Manager. */
   #avoided: readonly PoolMember[] = [];
   /** Arguments of the current `choose`. */
   #choosing = ANY_POOL;
@@ -126,12 +126,12 @@ export class SlotOwners {
     return this.#ruleItems[rule]!.poolId; // the rule is in use
   }
 
-  /** Undefined also for `NOT_FOUND`. */
+  /** Returns how the rule dispatches connections. Undefined: by the hash alone, or `rule` is `NOT_FOUND`. */
   dispatchOf(rule: number): Dispatch | undefined {
     return rule === NOT_FOUND ? undefined : this.#ruleItems[rule]!.dispatch; // the rule is in use
   }
 
-  /** 0: the rule has no sticky clients, or is `NOT_FOUND`. */
+  /** Returns how long the rule's clients are sticky, in s. 0: they are not, or `rule` is `NOT_FOUND`. */
   affinitySecondsOf(rule: number): number {
     return this.#ruleItems[rule]?.affinitySeconds ?? 0;
   }
@@ -141,12 +141,12 @@ export class SlotOwners {
     return this.#ruleItems.some((item) => item?.affinitySeconds !== undefined);
   }
 
-  /** True if MUXes name the DIP on the rule's SYNs, and with sticky clients also on its datagrams. */
+  /** True if MUXes put a backend tag on the rule's SYNs, and with sticky clients also on its datagrams. */
   usesTags(rule: number): boolean {
     return this.dispatchOf(rule) !== undefined || this.affinitySecondsOf(rule) > 0;
   }
 
-  /** Infinity: the member has no limit. */
+  /** Returns the member's connection limit, or Infinity. */
   maxConnections(poolId: PoolId, dipId: number): number {
     return this.#maxConnections[this.#members.find(poolId, dipId)] || Infinity;
   }
@@ -180,7 +180,7 @@ export class SlotOwners {
     const newest = pool.tables[0]!; // a pool has a table
     const { slots, dipIds } = this.#built(pool, newest);
     const candidates = this.dispatchOf(rule) === undefined ? 0 : listCandidates(slots, dipIds, hash, this.#candidates);
-    // The first fallback precedes them. It is the owner in the view of hosts that have left out this one.
+    // The first fallback precedes the candidates. It is the owner in the view of hosts that have left out this one.
     let end = candidates === 0 ? count : Math.min(count + 1, fallbacksOf(newest).append(hash, this.owners, count));
     for (let at = 0; at < candidates && end < OWNERS_MAX; at++)
       if (this.indexOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
@@ -194,8 +194,8 @@ export class SlotOwners {
   }
 
   /**
-   * Returns the member for a new flow of the rule, among those that `accepts`: the owner of its slot, or else the first
-   * fallback. If none of them takes new flows, the MUX has an older table: then the newest former owner, or 0.
+   * Returns the member for a new flow of the rule, among those for which `accepts` is true: the slot's owner, or else
+   * the first fallback. If there is none, the MUX has an older table, so it returns the newest former owner, or 0.
    */
   choose(rule: number, hash: number, accepts: (dipId: number) => boolean): number {
     const poolId = this.poolId(rule);
@@ -215,7 +215,7 @@ export class SlotOwners {
 
   readonly #mayChoose = (dipId: number): boolean => this.#accepts(dipId) && !this.isAvoided(this.#choosing, dipId);
 
-  /** True if the DIP takes new flows of the rule. */
+  /** True if the DIP accepts new flows of the rule. */
   serves(rule: number, dipId: number): boolean {
     return this.newestTable(rule)?.dipIds.includes(dipId) === true && !this.isAvoided(this.poolId(rule), dipId);
   }
@@ -234,7 +234,7 @@ export class SlotOwners {
     return (record !== NOT_FOUND && this.#isDown[record] === 1) || this.isAvoided(poolId, dipId);
   }
 
-  /** True if MUXes may have had another table of the pool than this host at that time. */
+  /** True if, at `atMs`, MUXes and this host may have had different tables of the pool. */
   wasChanging(poolId: PoolId, atMs: number): boolean {
     return this.#pools.get(poolId)?.tables.some(({ sinceMs }) => Math.abs(atMs - sinceMs) < SKEW_MS) === true;
   }
@@ -278,7 +278,7 @@ export class SlotOwners {
 
   // ---- changes of the tables ----
 
-  /** Sets the members that MUXes avoid. Returns true if they are others than before. */
+  /** Sets the members that MUXes avoid. Returns true if the set has changed. */
   avoid(members: readonly PoolMember[]): boolean {
     if (members === this.#avoided) return false;
     const isSame =
@@ -295,7 +295,7 @@ export class SlotOwners {
       this.forgotten++;
       return;
     }
-    if (this.#ruleItems[record] !== undefined) this.#addresses.release(vip); // the record has kept the address already
+    if (this.#ruleItems[record] !== undefined) this.#addresses.release(vip); // the record already holds a reference
     this.#ruleItems[record] = item;
     const { port, endPort, udp } = item;
     this.#ranges.remove(vip, udp ? 1 : 0, record);
@@ -345,7 +345,7 @@ export class SlotOwners {
     this.#locator[record] = address;
     this.#maxConnections[record] = maxConnections;
     this.#isDown[record] = down === true ? 1 : 0;
-    for (const pool of [poolId, ANY_POOL]) this.#uses[this.#locators.upsert(address, pool)]!++; // room for two each
+    for (const pool of [poolId, ANY_POOL]) this.#uses[this.#locators.upsert(address, pool)]!++; // two records per owner
   }
 
   removeOwner({ poolId, dipId }: HostOwnerItem): void {
@@ -409,7 +409,7 @@ export class SlotOwners {
   }
 }
 
-/** The table must be built. */
+/** Returns the table's fallbacks, and creates them on first use. The table must be built. */
 const fallbacksOf = (table: KnownTable): Fallbacks =>
   (table.fallbacks ??= new Fallbacks(
     maglevSize(table.item.maxMembers),

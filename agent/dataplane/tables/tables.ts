@@ -2,9 +2,9 @@
  * Tables of a Host Agent, filled from the items of the control plane. As in the MUX, a delta is checked completely
  * first, so that it is in force as a whole or not at all (D1).
  *
- * Flows survive changes of rules: a removed endpoint takes no new flows, and its flows end by themselves. Only four
+ * Flows survive changes of rules: a removed endpoint accepts no new flows, and its flows end by themselves. Only four
  * changes end flows at once: a DIP that leaves the host, a port range that is no longer owned, the end of a drain, and
- * a gate that closes or goes. `onGone` is called before they take effect.
+ * a gate that closes or is removed. `onGone` is called before they take effect.
  */
 import { assertNever } from "../../../lib/core/assert.js";
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
@@ -50,7 +50,7 @@ export interface Gone {
   readonly movedSlots: ReadonlySet<number>;
   /** Records of port ranges that will be removed. */
   readonly ranges: ReadonlySet<number>;
-  /** Endpoints whose flows end, because of a drain, and because their DIP is not the active member. */
+  /** Endpoints whose flows end: `ended` because a drain is over, `closed` because the DIP is not the active member. */
   readonly ended: readonly HostEndpointItem[];
   readonly closed: readonly HostEndpointItem[];
 }
@@ -80,11 +80,11 @@ export class HostTables implements Tables<HostItem, HostChange> {
   readonly #ports: SnatPorts;
   readonly #onGone: OnGone;
   readonly #healthChecks = new Map<string, HealthCheckItem>();
-  /** Changes whenever the probes change. */
+  /** Changes whenever the health checks change. */
   healthChecksVersion = 0;
   /** Changes whenever MUXes may send a flow to another backend, and when a MUX is added. */
   selectionVersion = 0;
-  /** Changes with all that decides on new outbound flows, except for ranges. */
+  /** Changes whenever an item that affects new outbound flows changes, except for port ranges. */
   outboundVersion = 0;
   /** Called before the tables change. */
   beforeChange: () => void = () => undefined;
@@ -95,7 +95,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   #behindInternalVips: ReadonlySet<number> | null = null;
   #index = 0 as LogIndex;
   #generation = 0;
-  /** Sum of the versions of the gates that the endpoints follow, and the time in ms at which a lease ends next. */
+  /** Sum of the gates' versions when `followGates` last ran, and the time in ms at which a gate next expires. */
   #gatesVersion = 0;
   #gatesDueMs = Infinity;
 
@@ -133,13 +133,13 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.#dips.keyWord(slot, 0) as DipId;
   }
 
-  /** Makes the packet one of the DIP in `slot`. */
+  /** Assigns the packet to the DIP in `slot`. */
   assign(packet: { slot: number; dipId: number }, slot: number): void {
     packet.slot = slot;
     packet.dipId = this.dipId(slot);
   }
 
-  /** Slot of the DIP that gets plain packets to a locator, or `NOT_FOUND`. Among several, it has this address. */
+  /** Returns the slot for untunnelled packets to a locator, or `NOT_FOUND`. If shared: the DIP with that address. */
   findPlain(locator: number): number {
     const first = this.locators.find(locator);
     if (first === NOT_FOUND || !this.locators.isShared(first)) return first;
@@ -173,7 +173,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.#muxes.hasId(muxId);
   }
 
-  /** Row of a DIP of this host, or null. */
+  /** Returns the item of a DIP of this host, or null. */
   dipItem(dipId: number): HostDipItem | null {
     const slot = this.findDip(dipId);
     return slot === NOT_FOUND ? null : (this.#dipItems[slot] ?? null);
@@ -199,7 +199,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.internal.contains(address, this.#dipItems[slot]?.tenant ?? "");
   }
 
-  /** True if a VIP leads to the DIP whose clients keep their own addresses. */
+  /** True if the DIP is behind an internal VIP, whose clients inside the site connect without SNAT. */
   hasInternalVip(dipId: number): boolean {
     this.#behindInternalVips ??= this.#findBehindInternalVips();
     return this.#behindInternalVips.has(dipId);
@@ -236,17 +236,17 @@ export class HostTables implements Tables<HostItem, HostChange> {
     return this.#outbound.of(dipId);
   }
 
-  /** The same in groups with equal destinations. */
+  /** Returns the DIP's outbound VIPs, in groups with equal destinations. */
   outboundGroups(dipId: number): readonly (readonly OutboundVip[])[] {
     return this.#outbound.groupsOf(dipId);
   }
 
-  /** The group that the DIP's new flows to this remote use; empty: none matches. */
+  /** Returns the outbound VIPs for the DIP's new flows to this remote; empty: no group matches. */
   outboundVipsTo(dipId: number, remote: number): readonly OutboundVip[] {
     return this.#outbound.towards(dipId, remote);
   }
 
-  /** The DIP's flows may leave by this VIP. */
+  /** True if the DIP's outbound flows may use this VIP as their source. */
   leavesBy(dipId: number, vip: number): boolean {
     return this.outboundVips(dipId).some((outbound) => outbound.vip === vip);
   }
@@ -448,7 +448,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
       case "internal":
         this.internal.add(item.prefix, item.tenant);
         return;
-      case "probe": // the health monitor's, no packet's
+      case "probe": // used only by the health monitor
         this.#healthChecks.set(hostItemKey(item), item);
         this.healthChecksVersion++;
         return;
