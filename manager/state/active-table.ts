@@ -1,9 +1,10 @@
 /**
  * The active member of each pool with `singleActive`.
  *
- *     X serves --X fails, or a switch--> Y waits --X's host has closed its gate, or its time is over--> Y serves
+ *     X serves --X fails, or a switch--> Y waits --X's host has closed its gate, or the wait expires--> Y serves
  *
- * The first step increments the epoch (`apply/active-members.ts`). The leader takes the second (`stages/handovers.ts`).
+ * The first step begins a new *term*, with the next epoch (`apply/active-members.ts`). The leader commits the second
+ * step (`stages/handovers.ts`). A gate is the host's filter that drops the packets for a member that is not active.
  */
 import type { DipId, HostId, LogIndex, PoolId } from "../../lib/core/brands.js";
 import type { ActiveTerm, CommandRunFacts } from "../../lib/dataplane/member-facts.js";
@@ -12,27 +13,25 @@ export interface ActiveRecord extends ActiveTerm {
   readonly poolId: PoolId;
   /** Host that ran the member when the epoch began, or one of its carriers. */
   readonly hostId: HostId;
-  /**
-   * Time in ms of the longest lease that may run, of this member or of the one that served last; absent: `LEASE_MS`.
-   */
+  /** Duration in ms of the longest lease that this member or its predecessor may still hold. Absent: `LEASE_MS`. */
   readonly longestLeaseMs?: number;
-  /** Present while the member waits. */
+  /** Present while the member waits for its predecessor to stop serving. */
   readonly handover?: Handover;
 }
 
 export interface Handover {
   /** Host of the member that served last. */
   readonly from: HostId;
-  /** Entry that ended that member's term. */
+  /** Log entry that ended the previous member's term. */
   readonly index: LogIndex;
-  /** Further hosts that carry that member. Absent: none. */
+  /** Further carriers of the previous member, if it is agentless. Absent: none. */
   readonly carriers?: readonly HostId[];
 }
 
 /** The latest run of one of the pool's `commands` for a member. */
 export interface CommandRun extends CommandRunFacts {
   readonly dipId: DipId;
-  /** Incarnation of the host that has numbered it. */
+  /** Incarnation of the host that reported the run. Run numbers restart with each incarnation. */
   readonly incarnation: number;
 }
 

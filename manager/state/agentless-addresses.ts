@@ -11,7 +11,7 @@ import type { State } from "./state.js";
 
 /**
  * Addresses of the site's servers. `sparesJoining` leaves out a server whose agent is about to register: it is a
- * backend that gets an agent, and its carriers serve until then. `except`: names of further ones to leave out.
+ * backend that gets an agent, and its carriers serve until then. `except`: further servers to leave out, by name.
  */
 export function serverAddresses(
   { hosts, muxes, servers }: State,
@@ -61,15 +61,16 @@ export function addressRefusal(
   return isServer && agentlessNetworks?.includes(hostPrefix(address)) !== true ? serverRefusal(tenant, address) : null;
 }
 
-/** The same for the address of another tenant's backend. That refuses only new members: tenants may share addresses. */
+/** Refuses an address that only other tenants' backends have. For new members only: tenants may share addresses. */
 export function sharingRefusal({ dips }: State, tenant: string, address: IpAddress): string | null {
   const hosted = dips.withAddress(address).filter(({ hostId }) => hostId !== null);
   return hosted.length > 0 && hosted.every((dip) => dip.tenant !== tenant) ? ofOtherTenant(address) : null;
 }
 
 /**
- * Returns the reason why no host may carry a stored member any more, or null. A backend may join by another of its
- * addresses, and its tenant can then expose all its ports anyway. A tenant's host can claim any address.
+ * Returns the reason why no host may carry a stored member any more, or null. A server's address stays allowed if the
+ * server is a backend of this tenant under another address: the tenant can expose all its ports anyway. It also stays
+ * allowed if the server is bound to a tenant, because that server could report any address.
  */
 export function carrierRefusal(state: State, tenant: string, address: IpAddress, servers: ReadonlySet<string>) {
   const { dips, hosts, objects } = state;

@@ -3,10 +3,10 @@
  * them. To MUXes and hosts these are members that share the locator of the host's own DIP. Health is kept by carrier
  * DIP. Weights, drains and terms are kept by the member's DIP.
  *
- * (C1) The `pools` of a carrier DIP are those that choose its host for the member. The host probes it for these.
+ * (C1) The `pools` of a carrier DIP are those that choose its host for the member. The host runs their health checks.
  * (C2) The choice does not depend on health or silence, so that a short fault moves nothing.
- * (C3) A carrier DIP that no pool chooses stays on its host, because open connections go on. It ends to make room, and
- *      when its host cannot carry any more.
+ * (C3) A carrier DIP that no pool chooses stays on its host, because open connections go on. It is removed only when
+ *      a limit is reached, or when its host can no longer be a carrier.
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { HostId, IpAddress, LogIndex, PoolId } from "../../lib/core/brands.js";
@@ -22,16 +22,16 @@ import { memberDip } from "./pool-members.js";
 import type { State } from "./state.js";
 import { versionsOf } from "./vip-map.js";
 
-/** Number of carriers of a pool that names none. With three, a server may fail while another one is drained. */
+/** Number of carriers of a pool without `spec.carriers`. With three, one may fail while another is drained. */
 const AUTOMATIC_CARRIERS = 3;
 
-/** Locator at which the host takes packets for a backend with this address; undefined: it cannot carry. */
+/** Locator at which the host receives packets for this agentless address; undefined: the host cannot be a carrier. */
 function locatorFor({ dips }: State, { hostId, server }: Host, address: IpAddress): IpAddress | undefined {
   const reached = server?.locators.filter((locator) => dips.allAtLocator(locator)[0]?.hostId === hostId) ?? [];
   return reached.find((locator) => familyOf(locator) === familyOf(address)) ?? reached[0];
 }
 
-/** Hosts that can carry for the tenant, the best first: with an address of the backend's family, then beside a MUX. */
+/** Possible carriers for the tenant. Hosts with the backend's address family come first, then hosts that run a MUX. */
 export function ableHosts(state: State, tenant: string, backend: IpAddress): readonly Host[] {
   const muxes = new Set(state.muxes.all().flatMap(({ name, address }) => [name, address]));
   const meritOf = ({ name, server }: Host): number =>
@@ -45,7 +45,7 @@ export function ableHosts(state: State, tenant: string, backend: IpAddress): rea
     .map(({ host }) => host);
 }
 
-/** Carriers of one version of a pool (C2). `known` keeps results of `ableHosts` for further calls on the same state. */
+/** Carriers of one version of a pool (C2). `known` caches `ableHosts` for further calls on the same state. */
 export function chosenHosts(
   state: State,
   tenant: string,
@@ -87,7 +87,7 @@ export function settleCarriers(state: State, index: LogIndex): void {
         shrink(state, [...(member.carriers?.values() ?? [])], CARRIER_DIPS_PER_MEMBER - 1) &&
         shrink(state, dips.carriersOn(hostId), roomOn(state, host) - 1);
       if (!hasRoom) continue;
-      const locator = locatorFor(state, host, member.address)!; // it is one of `ableHosts`
+      const locator = locatorFor(state, host, member.address)!; // the host is one of `ableHosts`
       setPools(state, dips.createCarrier(member, { hostId, locator }), pools, index);
     }
 }
@@ -99,7 +99,7 @@ function wantedPools(state: State): ReadonlyMap<DipRecord, ReadonlyMap<HostId, R
   const servers = serverAddresses(state, true);
   const able = new Map<string, readonly Host[]>();
   for (const poolId of [...state.agentlessPools].sort(byNumber)) {
-    const pool = state.objects.poolById(poolId)!; // it leaves the set when it is removed
+    const pool = state.objects.poolById(poolId)!; // a removed pool leaves the set
     const { tenant } = pool.ref;
     for (const spec of versionsOf(pool)) {
       const hosts = chosenHosts(state, tenant, spec, able);
@@ -121,7 +121,7 @@ function wantedPools(state: State): ReadonlyMap<DipRecord, ReadonlyMap<HostId, R
 const roomOn = ({ dips }: State, host: Host): number =>
   Math.min(AGENTLESS_MAX, HOST_LAYOUT.dips - dips.withPortDips(host.dips).length);
 
-/** Ends the oldest carrier DIPs without pools (C3), with `mustFit` also others. True if at most `most` remain. */
+/** Evicts the oldest carrier DIPs without pools (C3), with `mustFit` also others. True if at most `most` remain. */
 function shrink(state: State, carriers: readonly DipRecord[], most: number, mustFit = false): boolean {
   const excess = carriers.length - most;
   if (excess <= 0) return true;

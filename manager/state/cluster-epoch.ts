@@ -5,14 +5,14 @@
  * The epoch is settled when both hold: (1) every host known when the epoch began has declared its ranges or was fenced
  * by an operator; (2) 120 s of cluster time have passed. In that time unknown hosts, which registered after the
  * snapshot, can return. Ranges that were released after the snapshot, and look as if they had long been free, complete
- * their quarantine (RFC 6888 REQ-8). Until then the first hello of a host overrides a restored owner whose host has not
- * declared its ranges yet.
+ * their quarantine (RFC 6888 REQ-8). Until the epoch is settled, the first registration of a host overrides a restored
+ * owner whose host has not declared its ranges yet.
  */
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import { byNumber } from "./order.js";
 import { QUARANTINE_MS } from "./snat/quarantine.js";
 
-/** Same duration as the quarantine of a range, for the same reason. */
+/** Minimum time in ms without grants after a restore. Ranges released after the snapshot need their quarantine. */
 export const EPOCH_SETTLES_MS = QUARANTINE_MS;
 
 /** Reason why no ports are granted at present. */
@@ -34,12 +34,12 @@ export class ClusterEpoch {
     for (const host of hosts) this.#missing.add(host);
   }
 
-  /** True while the first hello of `host` may still change the ownership of ranges. */
+  /** True while the first registration of `host` may still change the ownership of ranges. Null: a new host. */
   hears(host: HostId | null): boolean {
     return this.#began !== null && (host === null || this.#missing.has(host));
   }
 
-  /** Returns the restore until `endMs`, the end of its first 120 s of cluster time. */
+  /** Time and log entry of a restore within the last 120 s of cluster time, or null. `endMs`: end of those 120 s. */
   recent(nowMs: number): { readonly atMs: number; readonly index: LogIndex; readonly endMs: number } | null {
     if (this.#began === null) return null;
     const endMs = this.#began.atMs + EPOCH_SETTLES_MS;
@@ -65,7 +65,7 @@ export class ClusterEpoch {
       this.#began = null;
   }
 
-  /** Cluster time at which an entry would settle the epoch. An idle site writes none by itself. */
+  /** Cluster time at which a `tick` would settle the epoch, or null. An idle site writes no other log entries. */
   nextDueMs(): number | null {
     return this.#began === null || this.#missing.size > 0 ? null : this.#began.atMs + EPOCH_SETTLES_MS;
   }

@@ -47,7 +47,7 @@ export function hostsOf(state: State, object: AnyStoredObject): readonly HostId[
   return [...hosts].sort(byNumber);
 }
 
-/** True if the first probe of a member of the object, or of the pools that it names, is under way. */
+/** True if a member of the object, or of the pools that it names, still awaits its first health check. */
 export function awaitsHealthChecks(state: State, object: AnyStoredObject): boolean {
   if (object.deleting || !state.has("memberFacts")) return false;
   const isAwaited = (pool: PoolObject, dip: DipRecord): boolean =>

@@ -107,9 +107,9 @@ export function createStateMachine(): InspectableStateMachine {
     },
     checkHosts({ origin, command }) {
       if (command.kind !== "apply-objects") return null;
-      if (origin !== null && state.sessions.decisionOn(origin).kind !== "execute") return null; // the log has the answer
+      if (origin !== null && state.sessions.decisionOn(origin).kind !== "execute") return null; // a retry: not executed
       const context = { state, index: state.appliedIndex, nowMs: state.time.nowMs, wallMs: 0 };
-      // An operator sees all problems of the request.
+      // On a failure, run all checks, so that the operator sees every problem of the request.
       return checkHostEndpoints(context, command.objects) === null ? null : checkObjectCommand(context, command);
     },
     capture: () => new StateCapture(whole()),
@@ -312,7 +312,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
   return { index, results, ...state.projection.takeChanges(), ended };
 }
 
-/** A rule may have waited for the ranges. MUXes get it now. */
+/** Sends MUXes the rules that waited for these ranges to leave quarantine. Frees the spaces of a deleted VIP. */
 function quarantineEnded(state: State, { space, range, count }: Quarantine): void {
   const vip = state.objects.vipAt(space.vip);
   if (vip === null) {

@@ -18,7 +18,7 @@ export interface DipRecord extends Dip {
   /** Host that runs the DIP. Null together with `locator`: none. */
   hostId: HostId | null;
   locator: IpAddress | null;
-  /** Pools that name it in their spec or their active configuration. */
+  /** Pools that name the DIP in their spec or their active configuration. */
   pools: Set<PoolId>;
   name?: string;
   isReplaced?: true;
@@ -36,7 +36,7 @@ interface Place {
 
 export const carriersOf = ({ carriers }: DipRecord): readonly DipRecord[] => [...(carriers?.values() ?? [])];
 
-/** The DIP and its carrier DIPs, as far as they have a host. */
+/** The DIP and its carrier DIPs, without those that have no host. */
 export const placesOf = (dip: DipRecord): readonly (DipRecord & Place)[] =>
   [dip, ...carriersOf(dip)].filter((one): one is DipRecord & Place => one.hostId !== null);
 
@@ -65,7 +65,7 @@ export class DipTable {
   readonly #byLocator = new Map<IpAddress, readonly DipRecord[]>();
   readonly #portDips = new Set<DipRecord>();
   readonly #carriers = new Map<HostId, Set<DipRecord>>();
-  /** Records of member lists, which never change once stored. Needed at every change of a pool or of a DIP in it. */
+  /** Cache of the DIPs of each (immutable) member list. Every change of a pool or of one of its DIPs needs them. */
   #ofMembers = new WeakMap<readonly Member[], MemberRecords>();
   readonly #images: BeforeImages;
 
@@ -146,7 +146,7 @@ export class DipTable {
     return [...this.#portDips];
   }
 
-  /** `place` null: it has ended, and a snapshot is being read. */
+  /** Creates a carrier DIP. `place` is null only when a snapshot restores one that has ended. */
   createCarrier(member: DipRecord, place: Place | null): DipRecord {
     const { tenant, address } = member;
     const at = place ?? { hostId: null, locator: null, isReplaced: true as const };
@@ -165,7 +165,7 @@ export class DipTable {
   }
 
   endCarrier(carrier: DipRecord): void {
-    const hostId = carrier.hostId!; // it has not ended yet
+    const hostId = carrier.hostId!; // a carrier DIP has a host until it ends
     carrier.member?.carriers?.delete(hostId);
     this.#carriers.get(hostId)?.delete(carrier);
     if (this.#carriers.get(hostId)?.size === 0) this.#carriers.delete(hostId);
@@ -188,7 +188,7 @@ export class DipTable {
     return host === null ? [] : [...this.withPortDips(host.dips), ...this.carriersOn(host.hostId)];
   }
 
-  /** The DIP itself, unless it is a port DIP or a carrier DIP. */
+  /** The backend's own DIP for a port DIP or a carrier DIP; any other DIP is returned itself. */
   backendOf(dip: DipRecord): DipRecord {
     if (dip.member !== undefined) return this.backendOf(dip.member);
     return dip.portOf === undefined ? dip : this.must(dip.portOf.backendId);
@@ -227,7 +227,7 @@ export class DipTable {
     return this.#byLocator.get(locator) ?? [];
   }
 
-  /** One of them, or null. If one has the locator as its own address, it is that one. */
+  /** One DIP at this locator, or null. Prefers the DIP whose own address is the locator. */
   atLocator(locator: IpAddress): DipRecord | null {
     const dips = this.allAtLocator(locator);
     return dips.find(({ address }) => address === locator) ?? dips[0] ?? null;
@@ -264,7 +264,7 @@ export class DipTable {
     else record.name = name;
   }
 
-  /** Returns a new record for the address of `former`, which no host may run. It takes over the pools. */
+  /** Creates a new record with the address and the pools of `former`. `former` must not have a host. */
   replace(former: DipRecord, identity: string | undefined): DipRecord {
     assert(former.hostId === null, "a DIP that is replaced has no host");
     this.markReplaced(former);

@@ -22,10 +22,10 @@ export interface Drain {
   readonly dipId: DipId;
   /** Cluster time at which MUXes stopped choosing the member. */
   readonly sinceMs: number;
-  /** Cluster time at which its flows end or ended. */
+  /** Cluster time at which the member's flows end or ended. */
   readonly endsMs: number;
   readonly isOver: boolean;
-  /** Null: it is still a member, with weight 0. Otherwise the port that it served on; 0 for the rule's port. */
+  /** Port of a DIP that has left the pool; 0: the rule's port. Null: the DIP is still a member, with weight 0. */
   readonly leftPort: Port | null;
 }
 
@@ -34,7 +34,7 @@ export class DrainTable {
   /** Pools that the DIP has left and in which it still drains. */
   readonly #leftBy = new Map<DipId, Set<PoolId>>();
   #left = 0;
-  /** Undefined: not yet computed; null: nothing is due. */
+  /** Cached result of `nextDueMs`. Undefined: not yet computed; null: nothing is due. */
   #nextMs: number | null | undefined = null;
 
   get(pool: PoolId, dip: DipId): Drain | null {

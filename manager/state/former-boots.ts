@@ -5,8 +5,8 @@
 export const FORMER_BOOTS_MAX = 8;
 
 /**
- * Earlier boot ids of the process that follows `before`. The current one is not included when the same process
- * registers again.
+ * Returns `formerBootIds` for the process `bootId`, which registers in place of `before`. The list is unchanged when
+ * the same process registers again.
  */
 export function formerBootsAfter(
   before: { readonly bootId: string; readonly formerBootIds: readonly string[] } | null,

@@ -4,7 +4,7 @@
  * of one member therefore costs some hundred bytes, whatever the size of the pool.
  *
  * (G1) The kept generations of an object are those just before its current one, without a gap: the oldest goes first.
- * (G2) When the table is full, the tenant that has most loses its oldest generation.
+ * (G2) When the table is full, the oldest generation of the tenant that uses the most space is evicted.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { itemName, type Version } from "../../lib/objects/differences.js";
@@ -32,7 +32,7 @@ interface Account {
   readonly kept: Map<string, EarlierGeneration>;
 }
 
-/** Items of the same list in the next generation. No item of a spec's list is itself a list. */
+/** A slice of the same list in the next generation. It is unambiguous: no item of a spec's list is itself a list. */
 type Run = [first: number, count: number];
 
 const keyOf = (ref: ObjectRef, generation: number): string => `${objectKey(ref)}/${generation}`;
@@ -61,7 +61,7 @@ export class Generations {
     for (const generation of this.of(object)) this.#remove(object.ref.tenant, keyOf(object.ref, generation));
   }
 
-  /** Moves the earlier generations of an object to just before `current`, which becomes its own (G1). */
+  /** Renumbers the earlier generations of an object so that they end just before `current`, its new generation (G1). */
   renumber(object: AnyStoredObject, current: number): void {
     const { ref } = object;
     const kept = this.of(object).map((earlier) => ({ earlier, text: this.#get(ref, earlier)?.text ?? "" }));
@@ -108,7 +108,7 @@ export class Generations {
     return this.#accounts.get(ref.tenant)?.kept.get(keyOf(ref, generation));
   }
 
-  /** (G2) The name decides a tie, because the order of the map is another one after a restore. */
+  /** (G2) The tenant's name breaks a tie, because the order of the map differs after a restore. */
   #evict(): void {
     const [tenant, { kept }] = [...this.#accounts].reduce((most, one) =>
       (one[1].characters - most[1].characters || byText(most[0], one[0])) > 0 ? one : most,

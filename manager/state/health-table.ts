@@ -1,6 +1,6 @@
 /**
- * Pool members that are down according to their hosts' probes, or that wait for their first probe. Hosts report only
- * changes, and members that are up are not stored. For a draining member that has left its pool, the last state stays.
+ * Pool members whose health checks fail, or that await their first one. Hosts report only changes, and members that
+ * are up are not stored. For a draining member that has left its pool, the last state stays.
  */
 import type { DipId, LogIndex, PoolId } from "../../lib/core/brands.js";
 import type { BadVerdict } from "../../lib/dataplane/member-facts.js";
@@ -8,9 +8,9 @@ import type { BadVerdict } from "../../lib/dataplane/member-facts.js";
 export interface DownMember {
   readonly poolId: PoolId;
   readonly dipId: DipId;
-  /** Reason given by the probe: "connection refused". */
+  /** Reason given by the health check: "connection refused". */
   readonly reason: string;
-  /** Absent below `LEVEL_OF.memberFacts`, and from older agents: it counts as "failing". */
+  /** Absent below `LEVEL_OF.memberFacts`, and from older agents. An absent verdict counts as "failing". */
   readonly verdict?: BadVerdict;
   readonly sinceMs: number;
   readonly index: LogIndex;
@@ -38,20 +38,20 @@ export class HealthTable {
     this.#upSince.delete(known);
   }
 
-  /** Removes the record of a member that has left, or that is no longer probed. */
+  /** Removes the record of a member that has left, or that no longer has a health check. */
   remove(pool: PoolId, dip: DipId): void {
     this.#down.delete(key(pool, dip));
     this.#upSince.delete(key(pool, dip));
   }
 
-  /** Records that the probes of a member pass again. */
+  /** Records that the health checks of a member pass again. */
   recover(pool: PoolId, dip: DipId, nowMs: number): void {
     if (this.#down.delete(key(pool, dip))) this.#upSince.set(key(pool, dip), nowMs);
   }
 
   /**
-   * Cluster time in ms at which a member came back that is up now; null: it is down, or this replica does not know of
-   * a change. A replica that starts from a snapshot knows only of later ones.
+   * Cluster time in ms at which the member last recovered; null: it is down, or this replica has seen no recovery. A
+   * replica that starts from a snapshot sees only later recoveries.
    */
   upSinceMs(pool: PoolId, dip: DipId): number | null {
     return this.#upSince.get(key(pool, dip)) ?? null;

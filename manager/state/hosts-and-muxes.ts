@@ -11,7 +11,7 @@ export interface Host {
   /** Boot ids of at most 8 earlier processes, newest first. These processes cannot register any more. */
   readonly formerBootIds: readonly string[];
   readonly dips: readonly DipId[];
-  /** Newest list of DIPs of this process: its number, and the entry that took it. Absent: it numbers none. */
+  /** Revision of the agent's newest list of DIPs, and the log entry that stored it. Absent: its lists have none. */
   readonly declared?: { readonly revision: number; readonly index: LogIndex };
   /** True: the host answers neither MUXes nor Managers, so its DIPs get no new flows. */
   readonly isExpired: boolean;
@@ -24,7 +24,7 @@ export interface Host {
   readonly drain?: HostDrain;
   /** Subnets with VIPs to which the host has no route, and default routes that it has lost. Absent: none. */
   readonly unrouted?: readonly string[];
-  /** Present if its server is one of its DIPs, so that it can carry agentless members. */
+  /** Present if the host's server is itself one of its DIPs. Only then can the host carry agentless members. */
   readonly server?: HostServer;
   readonly registeredIndex: LogIndex;
 }
@@ -32,7 +32,7 @@ export interface Host {
 export interface HostServer {
   /** Locators of the DIPs that are the server itself. */
   readonly locators: readonly IpAddress[];
-  /** Addresses of its NICs. */
+  /** Addresses of the server's NICs. */
   readonly addresses: readonly IpAddress[];
 }
 
@@ -47,10 +47,10 @@ export interface Mux {
   readonly name: string;
   readonly incarnation: number;
   readonly bootId: string;
-  /** As for a host. */
+  /** See `Host.formerBootIds`. */
   readonly formerBootIds: readonly string[];
   readonly address: IpAddress;
-  /** Outer source address for packets to IPv6 locators. Absent: it cannot reach them. */
+  /** Outer source address for packets to IPv6 locators. Absent: the MUX cannot reach them. */
   readonly addressIpv6?: IpAddress;
   readonly capacity: MuxCapacity;
   /** `muxSafeIndex` waits for `live` MUXes, not for `lost` and `left` ones. */
@@ -58,24 +58,24 @@ export interface Mux {
   readonly joinedIndex: LogIndex;
   /** Drain by an operator. It persists over restarts of the MUX. */
   readonly drain?: MuxDrain;
-  /** As it last declared them. Absent: it never has, or it runs in a built-in network. */
+  /** Networks that the MUX last declared. Absent: it has declared none, or it runs in the simulated network. */
   readonly networks?: MuxNetworks;
 }
 
 export interface MuxNetworks {
-  /** `routes.kind` of its settings. */
+  /** How the MUX announces VIPs: `routes.kind` of its settings. */
   readonly routes: string;
-  /** The first one is `io.interface`. */
+  /** The first interface is `io.interface` of the MUX's settings; the others are its secondary interfaces. */
   readonly interfaces: readonly MuxInterface[];
   readonly faults: readonly AddressFault[];
-  /** Subnets with VIPs that its further interfaces no longer have. Their VIPs must not move to another network. */
+  /** Subnets that contain VIPs and have gone from the secondary interfaces. Their VIPs must not change network. */
   readonly formerSubnets: readonly string[];
 }
 
 export const MUX_CAPACITY = field.inline({
   rules: field.count,
   snatRanges: field.count,
-  /** True when it forwards IPv6. Absent: only IPv4. */
+  /** True if the MUX forwards IPv6. Absent: only IPv4. */
   ipv6: field.absentAs(false, field.flag),
 });
 

@@ -1,12 +1,12 @@
 /**
- * Last generations of deleted objects. A new object of the same name begins above, so that a write on the condition of
- * a generation, such as with If-Match, never takes it for its predecessor (decision 172).
+ * Last generations of deleted objects. A new object of the same name begins at a higher generation, so that a
+ * conditional write, such as with If-Match, never mistakes it for its predecessor (decision 172).
  */
 import { objectKey, type ObjectRef } from "../../lib/objects/kinds.js";
 
 /** Maximum number of names that are remembered. Every snapshot and state digest includes them. */
 export const DELETED_NAMES_MAX = 4_096;
-/** Key of the highest generation among the names that are forgotten. */
+/** Key under which `all` and `put` pass the highest generation of all evicted names. */
 const FORGOTTEN = "";
 
 export class LastGenerations {
@@ -14,7 +14,7 @@ export class LastGenerations {
   readonly #last = new Map<string, number>();
   #forgotten = 0;
 
-  /** Returns the first generation of a new object, which then keeps the count itself. */
+  /** Returns the first generation of a new object, and deletes the record of its name. */
   take(ref: ObjectRef): number {
     const key = objectKey(ref);
     const last = this.#last.get(key) ?? this.#forgotten;
@@ -22,7 +22,7 @@ export class LastGenerations {
     return last + 1;
   }
 
-  /** Notes a deleted object, or an entry of `all`. */
+  /** Records the last generation of a deleted object, or restores an entry of `all`. */
   put(key: string, generation: number): void {
     if (key === FORGOTTEN) this.#forgotten = generation;
     else this.#last.set(key, generation);

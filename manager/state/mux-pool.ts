@@ -75,7 +75,7 @@ export class MuxPool {
     this.#byName.delete(name);
   }
 
-  /** MUXes that are not live, the one that joined last first. */
+  /** MUXes that are not live, the most recently joined first. */
   former(): readonly Mux[] {
     return this.all()
       .filter(({ state }) => state !== "live")

@@ -13,7 +13,7 @@ export interface StoredObject<Kind extends ObjectKind> {
    * of a change.
    */
   readonly active: SpecOf<Kind> | null;
-  /** Number of the change of spec or labels, from 1. */
+  /** Version of the object, from 1. Each change of spec or labels increments it. */
   readonly generation: number;
   readonly createdIndex: LogIndex;
   /** Log entry that stored the current `spec`. */
@@ -26,7 +26,7 @@ export interface StoredObject<Kind extends ObjectKind> {
 
 export interface PoolObject extends StoredObject<"BackendPool"> {
   readonly poolId: PoolId;
-  /** Capacity of the active version (`pool-capacity`). Absent: it has always been its `maxMembers`. */
+  /** Number of members that the active Maglev table is sized for (`pool-capacity`). Absent: `active.maxMembers`. */
   readonly capacity?: number;
 }
 
@@ -58,7 +58,7 @@ export interface Dip {
   /** See lib/core/backend.ts. Another identity at the address is another DIP, with an id of its own. */
   readonly identity?: string;
   readonly name?: string;
-  /** Present for a port DIP (`port-dips.ts`): its backend's DIP, and the member that it stands for. */
+  /** Present for a port DIP (`port-dips.ts`): its backend's DIP, and the pool and port of its member. */
   readonly portOf?: { readonly backendId: DipId; readonly poolId: PoolId; readonly port: Port };
   /** Present for a carrier DIP (`carriers.ts`): the DIP of its agentless member. */
   readonly member?: Dip;

@@ -16,7 +16,7 @@ export interface OverloadBackoff {
   readonly vipId: VipId;
   /** Number of withdrawals for overload since the last hour without overload, 1 or more. */
   readonly times: number;
-  /** Duration of the last one in seconds, 30..86400. */
+  /** Duration of the last withdrawal in seconds, 30..86400. */
   readonly forSeconds: number;
   /** Cluster time at which the VIP's last withdrawal ends or ended. */
   readonly calmSinceMs: number;
@@ -29,7 +29,7 @@ const FOR_SECONDS_MAX = 86_400;
 
 export class OverloadBackoffs {
   readonly #backoffs = new Map<VipId, OverloadBackoff>();
-  /** No record is removed before this cluster time. It may be too early. */
+  /** Lower bound of the cluster time at which the next record expires. */
   #nextMs = Infinity;
 
   get(vip: VipId): OverloadBackoff | null {

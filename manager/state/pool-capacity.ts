@@ -10,7 +10,7 @@ import type { PoolObject } from "./objects.js";
 /** Capacities to which a pool grows. The first is that of the table of a pool with the default `maxMembers`. */
 const STEPS = [163, FIXED_MEMBERS_MAX, POOL_MEMBERS_MAX];
 
-/** Capacity with this spec. `pool` is the stored one; null: it is new. */
+/** Capacity that the pool would have with this spec. `pool`: the stored pool; null for a new one. */
 export function capacityWith(pool: PoolObject | null, { maxMembers, members }: BackendPoolSpec): number {
   const present = Math.max(pool?.capacity ?? pool?.active?.maxMembers ?? 0, maxMembers);
   if (members.length <= present) return present;

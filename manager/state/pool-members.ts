@@ -7,26 +7,27 @@ import { type DipRecord, type DipTable, portDipKey } from "./dip-table.js";
 import type { Dip, PoolObject } from "./objects.js";
 import { versionsOf } from "./vip-map.js";
 
-/** Maximum number of members that are searched. An index of so few would cost more memory than it saves time. */
+/** Pools with at most this many members are searched linearly. An index of them is not worth its memory. */
 const SEARCHED_MAX = 128;
 
-/** Specs are never modified. Their indexes are forgotten with them. */
+/** Members by address, cached per spec. Specs are immutable, so an index never becomes stale. */
 const indexes = new WeakMap<BackendPoolSpec, ReadonlyMap<IpAddress, readonly PoolMember[]>>();
 
-/** True if the member means this backend, and not another one that has or had its address. */
+/** True unless the member names the identity of another backend that has or had the same address. */
 export const isMeant = ({ identity }: PoolMember, dip: Dip): boolean =>
   identity === undefined || identity === dip.identity;
 
-/** DIP that stands for the member: its port DIP if it has one (`port-dips.ts`), and else that of its backend. */
+/** The member's DIP: its port DIP if it has one (`port-dips.ts`), and else that of its backend. */
 export const memberDip = (poolId: PoolId, { port }: PoolMember, backend: DipRecord): DipRecord =>
   backend.portDips?.get(portDipKey(poolId, port)) ?? backend;
 
 /** The DIP of each member of one version of the pool. Their records must exist. */
 export function memberDips(dips: DipTable, { poolId, ref }: PoolObject, spec: BackendPoolSpec): readonly DipRecord[] {
-  return dips.mustAll(ref.tenant, spec.members).map((backend, at) => memberDip(poolId, spec.members[at]!, backend)); // one for each
+  // `mustAll` returns one record per member, so `at` is in range.
+  return dips.mustAll(ref.tenant, spec.members).map((backend, at) => memberDip(poolId, spec.members[at]!, backend));
 }
 
-/** Member that the DIP stands for, in one version of the pool. */
+/** Member that the DIP belongs to, in one version of the pool. */
 export function memberOf(pool: PoolObject, spec: BackendPoolSpec, dip: DipRecord): PoolMember | undefined {
   if (dip.member !== undefined) {
     const carried = memberOf(pool, spec, dip.member);
@@ -55,7 +56,7 @@ function membersAt(spec: BackendPoolSpec, address: IpAddress): readonly PoolMemb
   return index.get(address) ?? [];
 }
 
-/** Addresses whose members differ among the versions of the two objects; null: something else differs, too. */
+/** Addresses whose members differ among the versions of `before` and `after`; null: other fields differ, too. */
 export function changedMembers(before: PoolObject, after: PoolObject): ReadonlySet<IpAddress> | null {
   if (before.active === null || before.deleting !== after.deleting) return null;
   const { spec } = after;

@@ -2,10 +2,10 @@
  * Gives each of a pool's members at one address a DIP of its own, a *port DIP*. Health, drains, weights and terms are
  * kept by DIP, so such members need nothing else. To MUXes and hosts they are DIPs that share a locator.
  *
- * (D1) A member has a port DIP exactly if `DipTable` has one for its pool, address and port. The member that MUXes know
- *      by the backend's own DIP keeps that when others join it, and those keep theirs when it leaves.
+ * (D1) A member has a port DIP exactly if `DipTable` has one for its pool, address and port. A member that uses the
+ *      backend's own DIP keeps it when others join at its address. The others keep their port DIPs when it leaves.
  * (D2) A port DIP has the host, locator and identity of its backend. SNAT and inbound NAT use the backend's DIP.
- * (D3) It stays on its host after its member has left, because open connections go on. It ends only to make room.
+ * (D3) A port DIP stays after its member has left, because open connections go on. It is evicted only at the limit.
  */
 import type { BackendPoolSpec, PoolMember } from "../../lib/objects/backend-pool.js";
 import { sharedAddresses } from "../../lib/objects/member-names.js";
@@ -23,7 +23,7 @@ export function sharingMembers({ members }: BackendPoolSpec): readonly PoolMembe
   return shared.size === 0 ? [] : members.filter(({ dip }) => shared.has(dip));
 }
 
-/** Members of `spec` that would get a new port DIP in place of the stored pool (D1). */
+/** Members of `spec` that would need a new port DIP if `spec` replaced the stored pool (D1). */
 export function withoutPortDip(state: State, stored: PoolObject | null, spec: BackendPoolSpec): readonly PoolMember[] {
   return sharingMembers(spec).filter((member) => {
     const backend = stored && state.dips.find(stored.ref.tenant, member.dip);
@@ -47,7 +47,7 @@ export function portDipsOf({ dips }: State, stored: PoolObject | null, spec: Bac
 export const isUsed = ({ drains, tables }: State, { dipId, pools }: DipRecord): boolean =>
   pools.size + [...tables.poolsOf(dipId), ...drains.poolsLeftBy(dipId)].length > 0;
 
-/** Call it for a new spec, before the pool's members are looked up by it. */
+/** Creates the port DIPs that a new spec needs. Must run before the DIPs of that spec's members are looked up. */
 export function createPortDips(state: State, pool: PoolObject): void {
   const { dips, projection } = state;
   const fresh = withoutPortDip(state, pool, pool.spec);

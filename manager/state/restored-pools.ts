@@ -1,14 +1,14 @@
 /**
  * Pools with one active member, in the first two minutes after a restore. The restored state may name a member that has
- * been replaced since. The hosts of the members know better, and declare their terms before they register
+ * been replaced since. The members' hosts have the newer terms, and declare them before they register
  * (`stages/restored-terms.ts`).
  *
  * (R1) A fenced pool gets no lease until each of these hosts has registered or was fenced, or the two minutes are over.
  *      Any host may be the only one that knows the last term.
- * (R2) It gets none in the time of its longest lease either, because one of the lost Managers may still run.
- * (R3) An available pool does not wait. Its MUXes and hosts keep to the latest term that any of them knows.
+ * (R2) A fenced pool also waits for the duration of its longest lease, because one of the lost Managers may still run.
+ * (R3) A pool with `singleActive: available` does not wait. Its MUXes and hosts use the latest term that any has seen.
  * (R4) From `LEVEL_OF.restoredTerms` on, a fenced pool begins no term of its own while a host is missing. Nobody would
- *      serve in it, and the next leader could not tell it from a declared one. Its health counts when the wait is over.
+ *      serve in it, and the next leader could not tell it from a declared one. Failover resumes when the wait is over.
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { fenceMsOf } from "../../lib/dataplane/member-facts.js";
@@ -24,14 +24,14 @@ export interface RestoredPool {
   readonly isFenced: boolean;
   /** Host of each member that has one, and of each carrier DIP. */
   readonly hostOf: ReadonlyMap<DipId, HostId>;
-  /** Those hosts that have not registered since the restore, in order of id. */
+  /** Hosts of `hostOf` that have not registered since the restore, in order of id. */
   readonly missing: readonly HostId[];
-  /** True while it gets no lease (R1, R2), which is at most until the cluster time `waitEndMs`. */
+  /** True while the pool gets no lease (R1, R2), which is at most until the cluster time `waitEndMs`. */
   readonly isWaiting: boolean;
   readonly waitEndMs: number;
 }
 
-/** Returns null after the two minutes, for a pool that is younger than the restore, and for any other kind of pool. */
+/** Null two minutes after the restore, for a pool created since, and for a pool without `singleActive`. */
 export function restoredPool(state: State, poolId: PoolId): RestoredPool | null {
   const { nowMs } = state.time;
   const restore = state.epoch.recent(nowMs);
@@ -50,13 +50,13 @@ export function restoredPool(state: State, poolId: PoolId): RestoredPool | null 
   return { ref: pool.ref, isFenced, hostOf, missing, isWaiting: isFenced && nowMs < waitEndMs, waitEndMs };
 }
 
-/** True while only declarations change the pool's active member (R4). */
+/** True while only a term that a host declares can change the pool's active member (R4). */
 export function keepsTerm(state: State, poolId: PoolId): boolean {
   const pool = state.has("restoredTerms") ? restoredPool(state, poolId) : null;
   return pool !== null && pool.isFenced && pool.missing.length > 0;
 }
 
-/** Number of hosts for which pools may keep their terms. When it changes, `fencedPools` must be settled again (R4). */
+/** Number of hosts still awaited after a restore. When it changes, `fencedPools` need `settleActive` again (R4). */
 export const awaitedHostCount = (state: State): number =>
   state.has("restoredTerms") && state.epoch.recent(state.time.nowMs) !== null ? state.epoch.missingCount : 0;
 

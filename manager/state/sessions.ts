@@ -37,7 +37,7 @@ export interface Origin {
 /** Decision about a request. */
 export type SessionDecision =
   | { readonly kind: "execute" }
-  /** Executed before: return this answer. */
+  /** The request was executed before: return this answer. */
   | { readonly kind: "answered"; readonly result: CommandResult }
   | { readonly kind: "expired"; readonly reason: string };
 

@@ -56,7 +56,7 @@ function formReader(field: Field): Reader {
   }
 }
 
-/** A field of a later level never stores its default. */
+/** Allowed stored values of a choice. A field that a later feature level added is absent instead of its default. */
 const storedWords = (field: Field & ChoiceForm): readonly string[] =>
   field.words.filter((word) => field.level === undefined || word !== field.default);
 
@@ -87,6 +87,6 @@ export function readKind(value: unknown, name: string, level: number): ObjectKin
 }
 
 export function readSpec(kind: ObjectKind, value: unknown, level: number): ObjectSpec {
-  const read = READERS.get(readKind(kind, "kind", level))!; // every kind has one
+  const read = READERS.get(readKind(kind, "kind", level))!; // every kind has a reader
   return { kind, spec: read(value, "spec", level) } as ObjectSpec;
 }

@@ -68,8 +68,8 @@ export interface StateMachine {
    */
   check(command: Command): (CommandResult & { readonly ok: false }) | null;
   /**
-   * Returns the error if a host would get too many endpoints; null: none would, or the request was executed before. For
-   * the leader, because applying the command does not check it.
+   * Returns the error if a host would get too many endpoints; null: none would, or the request was executed before. The
+   * leader calls this before it proposes the command, because `apply` does not check the limit.
    */
   checkHosts(submitted: SubmittedCommand): (CommandResult & { readonly ok: false }) | null;
   /** Captures the state at `appliedIndex`, to be written in steps while further entries are applied. */
@@ -106,7 +106,7 @@ export interface StateMachine {
   object(ref: ObjectRef): AnyStoredObject | null;
   /** Numbers of the object's earlier generations that are kept, the newest first. */
   earlierGenerations(ref: ObjectRef): readonly number[];
-  /** The object in its current or an earlier generation; null: that is not kept. */
+  /** The object in its current or an earlier generation; null: that generation is not kept. */
   objectVersion(ref: ObjectRef, generation: number): Version | null;
   /** Objects in order of (tenant, name). `tenant` null: of all tenants. */
   objects(kind: ObjectKind, tenant: string | null): readonly AnyStoredObject[];
@@ -130,7 +130,7 @@ export interface StateMachine {
   readonly regionRevision: number;
   /** Health of an endpoint of a GlobalEndpoint; null: it was never checked. */
   endpointHealth(tenant: string, name: string, endpoint: string): EndpointHealth | null;
-  /** Hosts in order of id. Of the fenced ones, only the latest hundred. */
+  /** Hosts in order of id. Fenced hosts are left out, except the 100 that were fenced last. */
   hosts(): readonly Host[];
   host(id: HostId): Host | null;
   hostByName(name: string): Host | null;
@@ -142,19 +142,19 @@ export interface StateMachine {
   dip(id: DipId): PlacedDip | null;
   /** DIP that a pool or a host has named, and its host; null: none has. */
   dipAt(tenant: string, address: IpAddress): PlacedDip | null;
-  /** DIP that stands for a member of a stored pool: that of its backend, or its port DIP (`port-dips.ts`). */
+  /** DIP of a member of a stored pool: that of its backend, or its port DIP (`port-dips.ts`). */
   memberDip(pool: PoolObject, member: PoolMember): PlacedDip | null;
   /** These backends, their port DIPs and the carrier DIPs of both, which together have all their flows. */
   withPortDips(backends: readonly DipId[]): readonly DipId[];
   /** All DIPs in the host's view: backends, port DIPs and carrier DIPs. */
   dipsOn(host: Host): readonly PlacedDip[];
-  /** Hosts that run the DIP or carry it, also those that only have open connections. */
+  /** Hosts that run the DIP or carry it, including former carriers, which may still have open connections. */
   hostsOfDip(id: DipId): readonly Host[];
   /** Carrier DIPs that the pool's spec chooses for the member's DIP (`carriers.ts`). */
   carriers(pool: PoolObject, member: DipId): readonly PlacedDip[];
-  /** Hosts that can carry for the tenant, the best for this backend first. */
+  /** Hosts that can be carriers for the tenant, the best for this backend first. */
   ableHosts(tenant: string, backend: IpAddress): readonly Host[];
-  /** Reason why no host may carry to the address; null: they may. */
+  /** Reason why carriers must not connect to this agentless address; null: they may. */
   addressRefusal(tenant: string, address: IpAddress): string | null;
   /** Tenants for which a host runs a backend with this address. */
   tenantsAt(address: IpAddress): readonly string[];
@@ -172,11 +172,11 @@ export interface StateMachine {
   unsettledEpoch(): UnsettledEpoch | null;
   /** Fence of the host; null: it is not fenced. */
   fence(host: HostId): Fence | null;
-  /** Health of the member; null: it is neither down nor waiting for its first probe. */
+  /** Health of the member; null: it is neither down nor waiting for its first health check. */
   memberHealth(pool: PoolId, dip: DipId): DownMember | null;
   /** Cluster time in ms at which the member came back up; null: it is down, or this replica has seen no change. */
   memberUpSinceMs(pool: PoolId, dip: DipId): number | null;
-  /** True if the host of the DIP probes it for the pool. */
+  /** True if the DIP's host runs the pool's health check on it. */
   isHealthChecked(pool: PoolObject, dip: DipId): boolean;
   /** VIPs that name the pool, in order of id. */
   usersOf(pool: PoolId): readonly VipObject[];
@@ -189,13 +189,13 @@ export interface StateMachine {
     readonly commandMs: number;
   })[];
   lastRun(pool: PoolId, dip: DipId): CommandRun | undefined;
-  /** Time in ms of a lease that is granted now. It is never longer than a handover would wait for. */
+  /** Duration in ms of a lease that is granted now. It never exceeds the lease that a handover waits for. */
   leaseMs(pool: PoolId): number;
-  /** Hosts of the members that are as fit to be the pool's active member as any. */
+  /** Hosts of the best candidates for the pool's active member (`bestMembers`), without silent hosts. */
   standbyHosts(pool: PoolId): readonly HostId[];
   /** Null unless the pool has one active member, and was restored within the last two minutes. */
   restoredPool(pool: PoolId): RestoredPool | null;
-  /** Memberships of the host's DIPs in pools with a probe. */
+  /** Memberships of the host's DIPs in pools with a health check. */
   checkedMembersOf(host: HostId): readonly { readonly poolId: PoolId; readonly dipId: DipId }[];
   /** Drains with a timeout of members and former members of the pool, in order of DIP. */
   drainsOf(pool: PoolId): readonly Drain[];
@@ -210,16 +210,16 @@ export interface StateMachine {
   replicas(): readonly { readonly nodeId: NodeId; readonly incarnation: number; readonly bootId: string }[];
   /** Owned and quarantined ranges, merged into blocks, ordered by (vip, protocol, range). */
   snatBlocks(filter: SnatFilter): readonly SnatBlock[];
-  /** Like `snatBlocks`, in pages of several spaces, beginning behind `after`, which need not exist any more. */
+  /** Like `snatBlocks`, in pages of several spaces. The page follows `after`, which need not exist any more. */
   snatPage(filter: SnatFilter, after: SnatSpace | null): SnatPage;
   /**
    * Ports that rules of the VIP need and that SNAT has not returned yet, so that the rules wait. Describes the first
    * `most`.
    */
   lentPorts(spec: VipSpec, most: number): LentPorts;
-  /** Standing reserves of the host's DIPs that exceed the minimum; see `snat/reserves`. */
+  /** SNAT port reserves of the host's DIPs that exceed the minimum; see `snat/reserves`. */
   snatReserves(host: HostId): readonly PortReserveSize[];
-  /** See `snat/ceiling`. */
+  /** Number of SNAT ports that the DIP could have at each group of its VIPs; see `snat/ceiling`. */
   snatCeilings(dip: DipId, protocol: 6 | 17, enoughPorts: number): readonly PortCeiling[];
   /**
    * Owned, guaranteed and maximum ranges of each DIP at each VIP, also of DIPs that own none. In pages like `snatPage`.
@@ -244,7 +244,7 @@ export interface StateMachine {
     readonly fromIndex: LogIndex;
     readonly upToIndex: LogIndex;
     readonly hosts: readonly HostId[];
-    /** Newest entry up to which no change has a member whose first probe is under way. */
+    /** Newest entry up to which no change has a member that awaits its first health check. */
     readonly checkedIndex: LogIndex;
   } | null;
   /**
@@ -256,7 +256,6 @@ export interface StateMachine {
   decisionOn(origin: Origin): SessionDecision;
   /** Weight of a tenant, also of one without an object: 1..1000. */
   tenantWeight(tenant: string): number;
-  /** True when the session exists. */
   hasSession(session: string): boolean;
 }
 
@@ -305,7 +304,7 @@ export interface SnatBlock {
   readonly freeAtMs: number | null;
 }
 
-/** Null selects all. */
+/** Filter of `snatShares`. A null field matches everything. */
 export interface ShareFilter {
   readonly vip: IpAddress | null;
   readonly dip: IpAddress | null;
@@ -326,9 +325,9 @@ export interface SnatShare {
   readonly host: string | null;
   readonly owned: number;
   readonly guaranteed: number;
-  /** Number of owned ranges that it is asked to return, for rules or other DIPs. */
+  /** Number of owned ranges that the DIP is asked to return, for rules or other DIPs. */
   readonly recalled: number;
-  /** Number of ranges that it requested in vain, up to its fair share. */
+  /** Number of ranges that the DIP requested and did not get, up to its fair share. */
   readonly waiting: number;
   /** Maximum number of ranges; 0: the VIP's outbound no longer names the DIP. */
   readonly limit: number;

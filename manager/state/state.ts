@@ -79,10 +79,10 @@ export interface State {
   readonly regions: EndpointHealthTable;
   /** Drains of pools with a drain timeout. */
   readonly drains: DrainTable;
-  /** Members that took the new flows of each pool, now and earlier. */
+  /** Members that received the new flows of each pool, now and earlier. */
   readonly tables: TableHistory;
   readonly muxes: MuxPool;
-  /** Derived like the views. */
+  /** MUXes and interfaces that announce each VIP. Derived, and never written to a snapshot. */
   readonly placements: Placements;
   readonly snat: SnatAllocator;
   readonly outbound: OutboundIndex;

@@ -1,5 +1,5 @@
 /**
- * History of the members that took a pool's new flows: the sets from which its Maglev tables were built, the newest
+ * History of the members that received a pool's new flows: the sets from which its Maglev tables were built, the newest
  * first. A host that gets a segment without state uses it to find the earlier owners of the flow's slot (second
  * chance). The history is replicated, because a host that is new in a pool also needs it.
  *
@@ -34,7 +34,7 @@ export interface NotedTable extends MemberTable {
 export interface PoolTables {
   readonly poolId: PoolId;
   readonly nextRevision: number;
-  /** Sets, the newest first. */
+  /** Member sets of the pool's Maglev tables, the newest first. */
   readonly tables: readonly NotedTable[];
 }
 

@@ -27,14 +27,14 @@ export const isInternalVip = ({ spec, active }: VipObject): boolean =>
   spec.scope === "internal" || active?.scope === "internal";
 
 /**
- * True between the two entries of a change. Compared by value, because one entry may activate a change and store the
- * next.
+ * True while a change is stored but not yet activated. Compared by value, because one entry may activate a change and
+ * store the next.
  */
 export const isPending = (object: AnyStoredObject): boolean => object.deleting || !isEqual(object.spec, object.active);
 
 /**
- * False for an activation alone, which does not change which DIPs may get ports. Skipping that work avoids a loop over
- * all members of a VIP's pools.
+ * True if the spec or `deleting` has changed. False for a mere activation, which does not change which DIPs may get
+ * SNAT ports, so that callers can skip a loop over all members of a VIP's pools.
  */
 export const isSpecNew = (object: AnyStoredObject, before: AnyStoredObject | null): boolean =>
   before?.spec !== object.spec || before.deleting !== object.deleting;
@@ -57,7 +57,7 @@ export class VipMap {
   // and a changed object keeps its place.
   readonly #pools = new Map<PoolId, PoolObject>();
   readonly #vips = new Map<VipId, VipObject>();
-  /** The few of them that all hosts know, so that a change of one VIP need not look at all. */
+  /** Internal VIPs, which are in every host's view. This index avoids a scan of all VIPs when one changes. */
   readonly #internal = new Map<VipId, VipObject>();
   readonly #tenants = new Map<string, Stored<"Tenant">>();
   readonly #byDnsName = new Map<string, Stored<"GlobalEndpoint">>();
@@ -152,7 +152,7 @@ export class VipMap {
     return [...users].sort((a, b) => a - b).map((id) => this.#mustVip(id));
   }
 
-  /** Objects that are between the two entries of a change. */
+  /** Objects whose change or deletion is stored but not yet activated. */
   pendingObjects(): readonly AnyStoredObject[] {
     return [...this.#pending].sort(([a], [b]) => byText(a, b)).map(([, object]) => object);
   }

@@ -44,7 +44,7 @@ interface WrittenRange extends AddressRange {
 
 /** An address is in one range of one pool at most. */
 function checkRanges(request: ObjectRequest, pools: readonly AddressPool[]): void {
-  /** False if the request does not change the pool. */
+  /** Reports a problem of the range. Returns false, and reports nothing, if the request does not change its pool. */
   const refuse = ({ pool, at, text }: Omit<WrittenRange, keyof AddressRange>, what: string): boolean => {
     const object = request.requested.get(objectKey({ kind: "AddressPool", tenant: DEFAULT_TENANT, name: pool }));
     if (object?.isChanged !== true) return false;

@@ -3,7 +3,7 @@
  * nothing, so a dry run makes the same choice as the log. A Vip gets the first of these:
  *
  *   1. the address that it has,
- *   2. the resting address of a deleted Vip with its name,
+ *   2. the quarantined address (`Rest`) of a deleted Vip with the same name,
  *   3. the lowest free address of the first range that has one. Pools that list tenants come before those for all.
  */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
@@ -28,7 +28,7 @@ const FAMILY_NAMES = { ipv4: "IPv4", ipv6: "IPv6" };
 
 type Choice = { readonly address: IpAddress } | { readonly path: string; readonly problem: string };
 
-/** Returns the objects with their addresses. A Vip that can get none stays as it is, and has a problem. */
+/** Returns the objects with their addresses. A Vip that can get none stays as it is, and adds to `problems`. */
 export function chooseAddresses(
   state: State,
   objects: readonly ApplyObject[],
@@ -48,16 +48,16 @@ export function chooseAddresses(
   });
 }
 
-/** Chooses for the new Vips of one request. */
+/** Chooses the addresses of the new Vips of one request. */
 class Chooser {
   readonly #state: State;
   readonly #pools: readonly AddressPool[];
   readonly #backendPools = new Map<string, BackendPoolSpec>();
   /** Addresses of the request's Vips and members, and those chosen so far. */
   readonly #claimed = new Set<IpAddress>();
-  /** Rests by the name of their Vip. */
+  /** Quarantined addresses by the name of their deleted Vip. */
   readonly #rests = new Map<string, Rest[]>();
-  /** Lowest number of each range that may still be free. */
+  /** Lowest address of each range that may still be free, as a number. */
   readonly #next = new Map<AddressRange, bigint>();
 
   constructor(state: State, objects: readonly ApplyObject[]) {

@@ -18,7 +18,7 @@ type Declared = Pick<Mux, "name" | "networks">;
 
 const ANYWHERE: Announce = { mode: "auto", muxes: [], interfaces: [], routers: [], communities: [] };
 
-/** The log has checked that subnets parse. */
+/** Subnets of the interface. `declare-networks` accepts only addresses that parse. */
 export const subnetsOf = ({ addresses }: MuxInterface): readonly string[] =>
   addresses.map((address) => formatPrefix(parsePrefix(address)!));
 
@@ -45,7 +45,7 @@ export function placementOf(address: IpAddress, muxes: readonly Declared[], anno
     const layer2 = !needsBgp && (announce.mode === "layer2" || (networks?.routes ?? usual) === "layer2");
     const plain = { mux: name, layer2, interfaces: [], routers: [] };
     if (networks === undefined) {
-      // It has just joined. It waits for its declaration unless all others use `io.interface`.
+      // The MUX has not declared its networks yet. It announces only addresses that need no particular interface.
       const isBound = announce.interfaces.length + announce.routers.length > 0 || (layer2 && hasSubnet && !isAtUplinks);
       return isBound ? [] : plain;
     }
@@ -91,7 +91,7 @@ function routedPlace(mux: Declared, announce: Announce): Place | null {
   return interfaces.length === 0 ? plain : { ...plain, interfaces: allowed.map(({ name }) => name) };
 }
 
-/** Subnets of a further interface whose machines call the address directly. Hosts need a route to them. */
+/** Subnets of a secondary MUX interface whose clients reach the address on-link. Hosts need a route to them. */
 export function clientSubnets(address: IpAddress, { layer2, interfaces }: Place, mux: Declared): readonly string[] {
   const home = layer2 ? mux.networks?.interfaces.find(({ name }) => name === interfaces[0]) : undefined;
   const all = (home ? subnetsOf(home) : []).filter((subnet) => subnet.includes(":") === (familyOf(address) === "ipv6"));

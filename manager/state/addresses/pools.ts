@@ -1,4 +1,4 @@
-/** AddressPools as a request leaves them, and what their addresses are used for. */
+/** Lists the AddressPools that exist after a request, and counts their used and free addresses. */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import { addressAt, type AddressRange, includes, numberOf, sizeOf } from "../../../lib/core/address-range.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -15,7 +15,7 @@ export interface AddressUsage {
   readonly total: bigint;
   readonly used: number;
   readonly resting: number;
-  /** Without the addresses of machines and MUXes. */
+  /** Number of free addresses. Addresses of backends, hosts and MUXes do not count as free. */
   readonly free: bigint;
 }
 

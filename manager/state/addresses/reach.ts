@@ -7,11 +7,11 @@ import type { StateMachine } from "../state-machine.js";
 import { isPool } from "../vip-map.js";
 
 export interface Reach {
-  /** MUXes that can announce it now. Empty also for a VIP that is bound to none. */
+  /** MUXes that can announce the VIP now. Also empty for a VIP without a placement, which every MUX announces. */
   readonly muxes: readonly string[];
-  /** Why none can; null: one can, or nothing is special about this VIP. */
+  /** Why no MUX can announce the VIP; null: one can, the VIP has no placement, or all live MUXes are drained. */
   readonly problem: string | null;
-  /** True if only lost test packets say so. A firewall may drop them, and let clients pass. */
+  /** True if the only evidence of `problem` is lost test packets. A firewall may drop those and let clients pass. */
   readonly isUnsure?: boolean;
 }
 
@@ -47,8 +47,8 @@ export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<Sta
 }
 
 /**
- * Why no MUX has given a router any route of the VIP's family; null: one has. The VIP is in force all the
- * same, so that it can be made before its routers are, and they may have a stale or static route.
+ * Why no MUX has sent a router any route of the VIP's family; null: one has. The VIP still counts as in force: it may
+ * be created before the routers are set up, and a router may have a stale or static route.
  */
 export function whyUnsent(
   { vipId, spec: { address } }: VipObject,

@@ -1,7 +1,7 @@
 /**
- * Addresses that are taken: those of Vips, and those that rest after the deletion of their Vip. Only the rests are in
- * snapshots. Addresses are kept as sorted numbers, so that counting them and finding the lowest free one take O(log n),
- * however large or full a pool is.
+ * Addresses that are taken: those of Vips, and those in quarantine (a `Rest`) after the deletion of their Vip. Only the
+ * quarantines are in snapshots. Addresses are kept as sorted numbers, so that counting them and finding the lowest free
+ * one take O(log n), however large or full a pool is.
  */
 import { type AddressRange, numberOf } from "../../../lib/core/address-range.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -16,7 +16,7 @@ export interface Rest {
   readonly untilMs: number;
 }
 
-/** Maximum number of rests, as many as a site has Vips. Beyond it, the one that would end first ends at once. */
+/** Maximum number of quarantined addresses, equal to the limit of Vips. Beyond it, the next one due is freed early. */
 const RESTS_MAX = 32_768;
 
 const byEnd = (a: Rest, b: Rest): number => a.untilMs - b.untilMs || byText(a.address, b.address);
@@ -33,14 +33,14 @@ function bisect(from: number, to: number, isBefore: (at: number) => boolean): nu
 }
 
 export class TakenAddresses {
-  /** Changes whenever an address is taken, begins to rest or becomes free. It differs between replicas. */
+  /** Changes whenever an address is taken, enters quarantine or becomes free. It differs between replicas. */
   revision = 0;
   readonly #numbers: bigint[] = [];
-  /** In order of their end. */
+  /** Quarantined addresses, ordered by `untilMs`. */
   readonly #rests: Rest[] = [];
   readonly #restAt = new Map<IpAddress, Rest>();
 
-  /** Takes the address for a Vip. A rest of it ends. */
+  /** Marks the address as taken, and ends its quarantine if it has one. */
   take(address: IpAddress): void {
     const rest = this.#restAt.get(address);
     if (rest !== undefined) this.#end(rest);
@@ -55,7 +55,7 @@ export class TakenAddresses {
     this.revision++;
   }
 
-  /** Lets a free address rest. */
+  /** Puts a free address into quarantine. */
   rest(rest: Rest): void {
     this.take(rest.address);
     this.#rests.splice(this.#restsBefore(rest), 0, rest);
@@ -64,7 +64,7 @@ export class TakenAddresses {
   }
 
   endRests(nowMs: number): void {
-    while ((this.nextEndMs() ?? Infinity) <= nowMs) this.#end(this.#rests[0]!); // it has an end
+    while ((this.nextEndMs() ?? Infinity) <= nowMs) this.#end(this.#rests[0]!); // the list is not empty
   }
 
   nextEndMs(): number | null {
@@ -75,7 +75,7 @@ export class TakenAddresses {
     return this.#restAt.get(address) ?? null;
   }
 
-  /** All rests in order of their end. The list changes with the next entry. */
+  /** Quarantined addresses, ordered by `untilMs`. The list changes with the next entry. */
   get rests(): readonly Rest[] {
     return this.#rests;
   }
@@ -84,7 +84,7 @@ export class TakenAddresses {
     return this.#below(last + 1n) - this.#below(first);
   }
 
-  /** Lowest number from `from` on that is not taken. */
+  /** Lowest address at or above `from` that is not taken, as a number. */
   firstFree(from: bigint): bigint {
     const numbers = this.#numbers;
     const start = this.#below(from);

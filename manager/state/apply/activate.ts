@@ -2,7 +2,7 @@
  * Second log entry of a change: MUXes now use the configuration that agents already know. The order within one entry
  * is:
  *
- *   1. Objects take their spec, each after the objects that it names. A VIP waits for a pool that was never activated.
+ *   1. Each spec becomes active, after the objects that it names. A VIP waits for a pool that was never activated.
  *   2. Objects being deleted are removed, in the opposite order. A pool waits for an active VIP that still names it.
  *   3. The members of a new VIP get their first SNAT ports.
  *

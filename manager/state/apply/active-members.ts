@@ -20,14 +20,14 @@ import type { State } from "../state.js";
 import { leaseMsOf, poolItem, specInUse } from "../views/pool-items.js";
 import { nothing, refuse, succeed } from "./outcome.js";
 
-/** Replaces an active member that cannot serve. Call it after the commands of an entry, for each pool that changed. */
+/** Replaces an active member that cannot serve. Runs after the commands of an entry, for each changed pool. */
 export function settleActive(state: State, poolId: PoolId, index: LogIndex): void {
   const pool = state.objects.poolById(poolId);
   if (pool === null || specInUse(pool).singleActive === undefined) {
     state.actives.remove(poolId);
     return;
   }
-  // The gate of each member has the ids of all.
+  // With `commands`, each member's gate item lists all members, so every item must be recomputed.
   if (specInUse(pool).commands !== undefined) membersChanged(state, pool);
   const record = state.actives.get(poolId);
   if (record !== null) state.actives.put({ ...record, ...longestLease(pool, record) });
@@ -36,7 +36,7 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
   // A member that has moved needs a new epoch, too: its former host may still have the lease.
   const hosts = before === null ? [] : hostsOf(state, poolId, before.dipId);
   const hasMoved = before !== null && hosts.length > 0 && !hosts.includes(before.hostId);
-  // Carriers hold no lease, so the term goes on with others.
+  // Carriers hold no lease, so an agentless member keeps its term when its carriers change.
   if (hasMoved && state.agentlessPools.has(poolId) && state.dips.must(before.dipId).carriers?.size)
     state.actives.put({ ...before, hostId: hosts[0]! });
   const moved = hasMoved && state.actives.get(poolId)?.hostId === before.hostId ? before.dipId : null;
@@ -51,13 +51,13 @@ function hostsOf({ dips, agentlessPools }: State, poolId: PoolId, dipId: DipId):
   return places.flatMap(({ hostId, member }) => (member && !agentlessPools.has(poolId) ? [] : hostId));
 }
 
-/** A lease that was granted before the pool's time was lowered still runs. `record` null: none does. */
+/** Longest lease that may be valid; it may predate a lowering of `leaseSeconds`. `record` null: no earlier lease. */
 function longestLease(pool: PoolObject, record: ActiveRecord | null): Pick<ActiveRecord, "longestLeaseMs"> {
   const longestLeaseMs = Math.max(leaseMsOf(specInUse(pool)), record?.longestLeaseMs ?? 0);
   return longestLeaseMs > LEASE_MS ? { longestLeaseMs } : {};
 }
 
-/** True if the host of the predecessor still has a gate of the pool, without which it runs and reports no command. */
+/** True if the previous member's host still has a gate of the pool. Without one, it never runs or reports `demote`. */
 export function mayDemote(state: State, pool: PoolObject, { handover }: ActiveRecord): boolean {
   if (handover === undefined) return false;
   const gated = [...memberIds(state, pool), ...state.drains.leftOf(pool.poolId).map(({ dipId }) => dipId)];
@@ -71,7 +71,7 @@ export function standbyHosts(state: State, poolId: PoolId): readonly HostId[] {
   return best.flatMap(({ dipId, silent }) => (silent ? [] : (state.dips.get(dipId)?.hostId ?? [])));
 }
 
-/** A member that never served leaves the handover from its predecessor as it is. `index` null: there is none. */
+/** Sets the active member. A pending handover is kept: the replaced member never served. `index` null: no wait. */
 function beginTerm(state: State, pool: PoolObject, term: ActiveTerm, index: LogIndex | null): void {
   const { poolId } = pool;
   const before = state.actives.get(poolId);
@@ -150,7 +150,7 @@ export const SWITCH_POOL = defineCommand({
   },
 });
 
-/** Lets the member serve that waits for the handover which began with the entry `sinceIndex`. */
+/** Ends the handover that began with the log entry `sinceIndex`, so that the waiting member serves. */
 export const END_HANDOVER = defineCommand({
   kind: "end-handover",
   level: LEVEL_OF.singleActive,
@@ -161,7 +161,7 @@ export const END_HANDOVER = defineCommand({
     const pool = state.objects.poolById(poolId);
     if (pool === null || record?.handover?.index !== sinceIndex) return nothing(context);
     if (state.has("restoredTerms")) {
-      const { epoch, dipId, hostId } = record; // a pool that keeps its term may have lost the member's host
+      const { epoch, dipId, hostId } = record; // under `keepsTerm`, the member may have no host any more
       state.actives.put({ poolId, epoch, dipId, hostId, ...longestLease(pool, null) });
       termChanged(state, pool);
     } else beginTerm(state, pool, record, null);
@@ -170,8 +170,8 @@ export const END_HANDOVER = defineCommand({
 });
 
 /**
- * Takes over a term that MUXes began without Managers, or that a restore has lost, from a host with a member of the
- * pool. It is ignored if the state has a later one. A fenced pool takes one only while it waits for that host.
+ * Adopts a term that MUXes began without Managers, or that a restore has lost. A host with a member of the pool reports
+ * it. Ignored if the state has a later term. A fenced pool adopts one only while it awaits that host after a restore.
  */
 export const ADOPT_TERM = defineCommand({
   kind: "adopt-term",
@@ -189,7 +189,7 @@ export const ADOPT_TERM = defineCommand({
     if (![...hosts.values()].flat().includes(hostId) || (before !== null && !isLaterTerm({ epoch, dipId }, before)))
       return nothing(context);
     if (hosts.get(dipId)?.length) beginTerm(state, pool, { epoch, dipId }, isAvailable ? null : index);
-    // The member has left meanwhile. The present one gets an epoch that hosts and MUXes accept.
+    // The reported member has left meanwhile. The current active member gets an epoch that hosts and MUXes accept.
     else if (before !== null && hosts.get(before.dipId)?.length)
       beginTerm(state, pool, { epoch: epoch + 1, dipId: before.dipId }, index);
     return nothing(context);

@@ -81,7 +81,7 @@ function useOfAgents({ rules, outbound, inboundNat }: VipSpec, name: string): [p
   return inboundNat.some(({ pool }) => pool === name) ? ["spec.inboundNat", "inboundNat"] : null;
 }
 
-/** Stored members must keep to the tenant's new networks. Changed pools are checked in their own turn. */
+/** Checks that stored members lie in the tenant's new `agentlessNetworks`. `checkMembers` covers changed pools. */
 function checkStoredPools(request: ObjectRequest, object: CheckedObject): void {
   const { name } = object.request.ref;
   const allowed = tenantOf(request, name);

@@ -35,7 +35,7 @@ export const BOOTSTRAP = defineCommand({
   },
 });
 
-/** A feature level from 2 on. The entry that has it is of that level already. */
+/** Target of `raise-level`, 2 or higher. The log entry that contains it is already encoded at that level. */
 const NEW_LEVEL: field.Field<number> = {
   read: (stored, name, level) => field.integer(FEATURE_LEVEL_FIRST + 1, level).read(stored, name, level),
   write: (wanted, _, level) => (level < wanted ? needsLevel("raise-level", wanted, level) : wanted),
@@ -64,7 +64,7 @@ export const RAISE_LEVEL = defineCommand({
       forgetFormerMuxes(state);
     }
     if (before < LEVEL_OF.serviceProbes && state.has("serviceProbes"))
-      for (const { dipId } of state.dips.all()) state.projection.memberChanged(dipId); // derives its probes again
+      for (const { dipId } of state.dips.all()) state.projection.memberChanged(dipId); // recomputes health checks
     if (before < LEVEL_OF.memberFacts && state.has("memberFacts")) state.projection.allChanged();
     if (before < LEVEL_OF.stoppedMuxes && state.has("stoppedMuxes")) state.projection.muxesChanged();
     if (before < LEVEL_OF.dispatch && state.has("dispatch")) state.projection.allChanged();
@@ -88,7 +88,7 @@ export const START_REPLICA = defineCommand({
   },
 });
 
-/** Puts an action into the history of changes that changes nothing in this state, such as the removal of a replica. */
+/** Records an action in the history of changes, such as the removal of a replica. It has no effect on the state. */
 export const RECORD_ACTION = defineCommand({
   kind: "record-action",
   level: LEVEL_OF.actors,

@@ -1,4 +1,4 @@
-/** Records the runs of a pool's `commands`, for `ananta pool health` and the history. They decide nothing. */
+/** Records the runs of a pool's `commands`, for `ananta pool health` and the history. Failover does not read them. */
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { MEMBER_ROLES, type MemberRole } from "../../../lib/dataplane/member-facts.js";
 import type { CommandRun } from "../active-table.js";

@@ -8,7 +8,7 @@ import type { State } from "../state.js";
 import type { PoolObject } from "../objects.js";
 
 /**
- * Updates the drains of a pool that takes its spec in this entry. Members that get no new flows from now on drain;
+ * Updates the drains of a pool whose spec is activated in this entry. Members that get no new flows from now on drain;
  * members that get some again do not. Without a timeout, flows end by themselves. A changed timeout counts from the
  * start of the drain. An ended drain stays ended.
  */
@@ -48,13 +48,13 @@ export function settleDrains(state: State, { poolId, ref, spec, active }: PoolOb
   }
 }
 
-/** A member that has left keeps its gate while it drains, and its host needs that to run `demote`. */
+/** Drain time of a member that has left. It covers `demote`, which the host runs only while the member has a gate. */
 const leavingSeconds = ({ drainTimeoutSeconds, commands }: BackendPoolSpec): number =>
   Math.max(drainTimeoutSeconds, commands?.timeoutSeconds ?? 0);
 
 /**
- * A member that leaves while it is down stays down while it drains. It is no longer probed, and its spec, which could
- * override the probe, is gone.
+ * A member that leaves while it is down stays down while it drains. Its health check stops, and its `adminState`, which
+ * could override the check, leaves with its spec.
  */
 function keepVerdict(
   { health, time }: State,

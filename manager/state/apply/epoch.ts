@@ -13,7 +13,7 @@ import { storeObject } from "../configuration.js";
 import type { State } from "../state.js";
 import { nothing, refuse, succeed } from "./outcome.js";
 
-/** It is checked before it is written, because a value that cannot be decoded must never enter the log. */
+/** Field for a cluster epoch. Writing checks it too: a value that cannot be decoded must never enter the log. */
 export const EPOCH: field.Field<number> = {
   ...field.integer(1, CLUSTER_EPOCH_MAX),
   write(clusterEpoch) {
@@ -23,8 +23,8 @@ export const EPOCH: field.Field<number> = {
 };
 
 /**
- * The first leader whose configured epoch is above the state's proposes it. Nothing is granted until every known host
- * has declared its ranges or was fenced, and 120 s of cluster time have passed.
+ * Proposed by the first leader whose configured epoch is above the state's. Nothing is granted until every
+ * known host has declared its ranges or was fenced, and 120 s of cluster time have passed.
  *
  * Ends all sessions too: requests executed after the snapshot are unknown, and a retry would be executed twice. Their
  * clients get an unknown outcome. Beginning the current epoch again changes nothing.
@@ -60,7 +60,7 @@ export const BEGIN_EPOCH = defineCommand({
   },
 });
 
-/** No generation that a client has seen before the restore may match another version. The last digits stay. */
+/** Raises generations, so that none seen before the restore matches another version. Their last six digits stay. */
 function raiseGenerations(state: State, first: number): void {
   state.lastGenerations.raiseAll(first);
   for (const object of OBJECT_KINDS.flatMap((kind) => state.objects.sorted(kind))) {

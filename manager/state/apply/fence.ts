@@ -1,5 +1,5 @@
 /**
- * Fences a host that an operator declares dead: its machine is off or disconnected until its agent starts again. The
+ * Fences a host that an operator declares dead: its server is off or disconnected until its agent starts again. The
  * port ranges of its DIPs enter quarantine, its DIPs may run on other hosts, and its current process is refused.
  * Silence alone never does this.
  */

@@ -1,7 +1,7 @@
 /**
- * Grants a DIP its standing reserve (snat/reserves.ts) in the entry that lets it use a VIP: the one that registers its
- * host, adds it to a pool, or activates the VIP. The update that tells its host of the VIP then also has ports, which
- * every MUX knows by then. Where nothing can be granted, the host requests ports as it does later on.
+ * Grants a DIP its reserve of ports (snat/reserves.ts) in the entry that lets it use a VIP: the one that registers its
+ * host, adds it to a pool, or activates the VIP. The host thus receives the VIP and its ports in one update, after
+ * every MUX has the ports. Where nothing can be granted, the host requests ports as it does later on.
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { groupsOf } from "../../../lib/core/destinations.js";
@@ -23,7 +23,7 @@ import type { ApplyContext } from "./outcome.js";
 const GRANTS_MAX = 512;
 const RANGES_MAX = 4_096;
 
-/** Grants to those of the DIPs that own no port of a group of their VIPs. `most`: maximum ranges of one grant. */
+/** Grants each DIP a reserve at each group of its VIPs where it owns no port. `most`: maximum ranges of one grant. */
 export function grantFirstPorts(context: ApplyContext, dips: readonly DipId[], most = Infinity): void {
   const { state } = context;
   if (!state.epoch.isSettled || state.muxes.liveCount === 0) return;

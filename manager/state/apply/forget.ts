@@ -1,7 +1,7 @@
 /**
- * Removes hosts, MUXes and DIPs that are gone, from feature level 6 on. Operators remove hosts and MUXes, and the state
- * keeps only the latest of those that they leave. A name that comes back gets a new id, so that no request of its
- * former process can be taken for one of the new.
+ * Removes hosts, MUXes and DIPs that are gone, from feature level 6 on. Operators can remove fenced hosts and former
+ * MUXes; otherwise the state keeps only the most recent ones. A name that comes back gets a new id, so that a request
+ * of its former process is never mistaken for one of the new process.
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
@@ -70,7 +70,7 @@ export const REMOVE_MUX = defineCommand({
   },
 });
 
-/** Removes those that joined longest ago. */
+/** Removes former MUXes beyond `FORMER_MUXES_MAX`, those that joined longest ago first. */
 export function forgetFormerMuxes(state: State): void {
   if (!state.has("forgetting")) return;
   const { muxes, projection } = state;
@@ -79,8 +79,8 @@ export function forgetFormerMuxes(state: State): void {
 }
 
 /**
- * Removes DIPs that nothing refers to, if the entry has passed a multiple of `DIPS_PER_SWEEP`. Runs after the views are
- * updated. `nextIdBefore`: at the start of the entry. `ended`: ownerships that the entry reports to the history.
+ * Removes DIPs that nothing refers to, if the next DIP id has passed a multiple of `DIPS_PER_SWEEP`. Runs after the
+ * views are updated. `nextIdBefore`: at the start of the entry. `ended`: ownerships reported to the history.
  */
 export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: readonly { readonly dip: DipId }[]): void {
   const { dips, snat, tables, drains } = state;
@@ -95,5 +95,5 @@ export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: reado
     if (hostId !== null || pools.size > 0 || named.has(dipId) || snat.ownsRanges(dipId)) continue;
     if ([...tables.poolsOf(dipId), ...drains.poolsLeftBy(dipId)].length === 0) dips.remove(dip);
   }
-  state.outbound.objectsChanged(); // it has results for DIPs that are gone
+  state.outbound.objectsChanged(); // its cache may hold the removed DIPs
 }

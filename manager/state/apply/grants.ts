@@ -11,14 +11,14 @@ import type { ApplyContext } from "./outcome.js";
 import { roomIn, type TableRoom, tableRoom } from "./table-room.js";
 
 /**
- * Start of the search for free ranges where DIPs have standing reserves. These may take half of a VIP's ports, and a
- * new rule on an owned port has to wait. Few services listen on the upper half.
+ * Start of the search for free ranges at feature levels with port reserves. Reserves may take half of a VIP's ports,
+ * and a new rule on an owned port has to wait. Few services listen on the upper half.
  */
 const EPHEMERAL_FIRST = rangeOfPort(32_768);
 
 /**
- * Grants about `need` ranges of one of the VIPs, or returns what prevents it: the VIPs' ports, or the MUXes' tables.
- * The epoch must be settled, and a MUX live.
+ * Grants about `need` ranges of one of the VIPs, or returns what is exhausted: the VIPs' ports ("stock"), or the MUXes'
+ * SNAT tables ("table"). The epoch must be settled, and a MUX live.
  */
 export function grantRanges(
   context: ApplyContext,

@@ -1,4 +1,4 @@
-/** Records the health of members and hosts: results of probes, and hosts that no longer answer. */
+/** Records the health of members and hosts: results of health checks, and hosts that no longer answer. */
 import type { DipId, LogIndex, PoolId } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { given } from "../../../lib/core/present.js";
@@ -36,7 +36,7 @@ const HOSTS = field.list(field.record({ hostId: field.hostId, incarnation: field
 
 /**
  * Records changes of the health of a host's own DIPs. Reports about other DIPs, and about pools without the DIP or
- * without a probe, are ignored: they would take effect once the pool gets a probe.
+ * without a health check, are ignored: they would take effect once the pool gets one.
  */
 export const REPORT_HEALTH = defineCommand({
   kind: "report-health",
@@ -111,15 +111,15 @@ const present = (state: State, hosts: field.ValueOf<typeof HOSTS>): readonly Hos
     return host !== null && host.incarnation === incarnation ? [host] : [];
   });
 
-/** True when at least one version of the pool has a probe. */
+/** True when at least one version of the pool has a health check. */
 export function hasHealthCheck({ objects }: State, poolId: PoolId): boolean {
   const pool = objects.poolById(poolId);
   return pool !== null && versionsOf(pool).some(({ probe }) => probe !== null);
 }
 
 /**
- * Keeps a member from being up until its host has probed it. A third-party client that registers DIPs sends no probes,
- * and its boot id says so.
+ * Marks a member as pending until its first health check. Skips the DIPs of a third-party client, which runs no health
+ * checks and is recognized by its boot id.
  */
 export function awaitHealthCheck(state: State, poolId: PoolId, dipId: DipId, index: LogIndex): void {
   const { hostId } = state.dips.must(dipId);

@@ -3,7 +3,7 @@
  *
  * (M1) An agent numbers its lists of DIPs. A list never replaces one with a higher number, however late it arrives: it
  *      would take the ports of a backend that uses them.
- * (M2) A DIP that leaves its host loses its ports. They rest for the full time, because its flows were cut off.
+ * (M2) A DIP that leaves its host loses its ports. They get the full quarantine, because its flows were cut off.
  * (M3) Another identity at an address is another DIP, with a new id. Ports, flows, health and drains are kept by id, so
  *      it inherits none of them. Pools name addresses, and pass to the new DIP.
  */
@@ -82,7 +82,7 @@ export function isFresh({ dips }: State, { tenant, address }: DeclaredDip): bool
   return dip === null || (dip.hostId === null && dip.pools.size === 0);
 }
 
-/** Record of this very backend if the host runs it, else null. */
+/** Record with the declared address and identity if the host runs it, else null. */
 export function runningRecord({ dips }: State, hostId: HostId | null, declared: DeclaredDip): DipRecord | null {
   const dip = dips.find(declared.tenant, declared.address);
   return dip !== null && hostId !== null && dip.hostId === hostId && dip.identity === declared.identity ? dip : null;
@@ -93,7 +93,7 @@ export interface Placement {
   readonly locator: IpAddress;
 }
 
-/** Finds or creates the record of a backend that no other host has. An earlier one with its address ends (M3). */
+/** Finds or creates the record of a backend that no other host has. It replaces a DIP of another identity (M3). */
 export function placementOf(context: ApplyContext, declared: DeclaredDip): Placement {
   const { dips } = context.state;
   const { tenant, address, identity, locator, name } = declared;
@@ -145,7 +145,7 @@ export function placeDips(
   return moving.length + dropped.length > 0;
 }
 
-/** DIPs that are new on their host are not up until it has probed them. */
+/** DIPs that are new on their host are not up until their first health check. */
 export function awaitHealthChecksOf({ state, index }: ApplyContext, dipIds: readonly DipId[]): void {
   for (const { dipId, pools } of state.dips.withPortDips(dipIds))
     for (const poolId of pools) awaitHealthCheck(state, poolId, dipId, index);
@@ -183,7 +183,7 @@ export function dipChanges(state: State, hostId: HostId, wanted: readonly Declar
 
 /**
  * Changes the DIPs of a running agent from its list `baseRevision` to its list `revision`. A DIP that the host cannot
- * have is left out, and does not refuse the others.
+ * have is skipped; the other changes still apply.
  */
 export const CHANGE_DIPS = defineCommand({
   kind: "change-dips",

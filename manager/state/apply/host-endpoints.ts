@@ -24,7 +24,7 @@ export const HOST_ENDPOINTS_MAX = 131_072;
 interface PoolChange {
   readonly tenant: string;
   readonly name: string;
-  /** Null: the members stay. */
+  /** New spec of the pool; null: the request does not change the pool. */
   wanted: BackendPoolSpec | null;
   /** Endpoints that each member gets in addition, for rules and for inbound NAT. */
   rules: number;
@@ -41,7 +41,7 @@ export function checkHostEndpoints(
   const { state } = context;
   const problems = new Problems();
   const request = new ObjectRequest(state, objects, problems);
-  if (problems.any) return null; // the log refuses it
+  if (problems.any) return null; // applying the command reports these problems
   const added = new Map<HostId, number>();
   const causes = new Map<HostId, CheckedObject>();
   for (const change of changedPools(request)) {

@@ -1,9 +1,10 @@
 /**
  * Registers a Host Agent that has started. The steps are:
  *
- *   1. Check the declared DIPs (`host-dips`). A numbered list goes without those that fail; any other is refused.
- *   2. With the same boot id the hello is a repetition of the same process, which may only add DIPs unless its list is
- *      numbered. A new boot id begins a new incarnation, whose DIPs are exactly those it lists.
+ *   1. Check the declared DIPs (`host-dips`). If some fail, a list with a `revision` is accepted without them, and any
+ *      other list is refused.
+ *   2. With the same boot id, the registration (*hello*) is a repetition, which may only add DIPs unless its list has a
+ *      `revision`. A new boot id begins a new incarnation, whose DIPs are exactly those it lists.
  *   3. Ranges that its DIPs own but that it does not declare are orphaned: they are unused, and their quarantine
  *      begins. This covers its previous and current DIPs. In a repetition it covers only added and removed DIPs,
  *      because the running process may have got more ranges since it wrote its hello. The first hello after a restore
@@ -88,10 +89,10 @@ export const REGISTER_HOST = defineCommand({
     const isComplete = !sameProcess || (revision !== undefined && !isOutdated);
     const dropped = new Set(isComplete ? [...hadIds].filter((id) => !stayingIds.has(id)) : []);
     const dips = [...new Set([...hadIds, ...listedIds])].filter((id) => !dropped.has(id)).sort(byNumber);
-    // All DIPs whose ranges this hello declares, including those that the host no longer runs.
+    // All DIPs whose ranges this registration declares, including those that the host no longer runs.
     const declaring = [...new Set([...hadIds, ...listedIds])].sort(byNumber);
-    // In an epoch that is not settled, the first hello declares the ranges of all DIPs, because the state is older than
-    // the process.
+    // In an epoch that is not settled, the first registration declares the ranges of all DIPs, because the state is
+    // older than the process.
     const isFirstOfEpoch = state.epoch.hears(before?.hostId ?? null);
     const orphanable =
       sameProcess && !isFirstOfEpoch ? declaring.filter((id) => !hadIds.has(id) || dropped.has(id)) : declaring;
@@ -123,7 +124,7 @@ export const REGISTER_HOST = defineCommand({
     state.epoch.settle(hostId);
     // An agent that keeps restarting without its record would put one whole reserve after another into quarantine.
     grantFirstPorts(context, dips, orphaned > 0 ? RESERVE_MIN : Infinity);
-    // A repeated hello on a new stream does not change the host's view.
+    // A repeated registration on a new stream does not change the host's view.
     if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
     // For all DIPs of the host, because a running process may list fewer than it has.
     if (before?.isExpired === true)
@@ -189,7 +190,7 @@ function findProblem(context: ApplyContext, command: Hello, before: Host | null)
   return null;
 }
 
-/** True when the hello decides on the locator of this DIP of its host: it keeps it, gets another, or is removed. */
+/** True if the registration redefines the locator of `reached`: it lists that DIP, or comes from a new process. */
 function freesLocator(command: Hello, before: Host | null, reached: DipRecord): boolean {
   const listed = command.dips.some((dip) => dip.tenant === reached.tenant && dip.address === reached.address);
   return listed || before?.bootId !== command.bootId;

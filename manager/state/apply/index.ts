@@ -1,4 +1,4 @@
-/** Applies one command. It first looks for a stored answer, then executes the command's row. */
+/** Applies one command. It first looks for a stored answer, then runs the command's `apply`. */
 import { assertNever } from "../../../lib/core/assert.js";
 import { COMMANDS, type SubmittedCommand } from "../commands/commands.js";
 import type { CommandResult } from "../commands/results.js";

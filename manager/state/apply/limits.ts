@@ -20,7 +20,7 @@ export const POOLS_MAX = 32_768;
 export const MEMBERS_MAX = 131_072;
 /** Agentless members of all pools together. One host can carry them all. */
 export const AGENTLESS_MAX = 1_024;
-/** Carrier DIPs of one member, including those that only have open connections. */
+/** Carrier DIPs of one member, including those on former carriers, which stay for their open connections. */
 export const CARRIER_DIPS_PER_MEMBER = 16;
 /** Every agent has all internal VIPs, in one table of 256 prefixes together with the address spaces of its tenants. */
 export const INTERNAL_VIPS_MAX = 128;

@@ -15,7 +15,7 @@ import { forgetFormerMuxes } from "./forget.js";
 import { type ApplyContext, nothing, refuse, succeed } from "./outcome.js";
 
 /**
- * Makes a MUX live that has caught up, in place of earlier incarnations of its name. It is refused if it cannot hold
+ * Marks a MUX that has caught up as live, in place of earlier incarnations of its name. It is refused if it cannot hold
  * the current configuration and grants, because it would never have them in force.
  */
 export const JOIN_MUX = defineCommand({
@@ -26,7 +26,7 @@ export const JOIN_MUX = defineCommand({
     /** Outer IPv4 source address of packets that it encapsulates. */
     address: field.address,
     capacity: MUX_CAPACITY,
-    /** Outer source address for packets to IPv6 locators. Absent: it cannot reach them. */
+    /** Outer source address for packets to IPv6 locators. Absent: the MUX cannot reach them. */
     addressIpv6: field.optional(field.address),
   },
   apply(context, command) {
@@ -130,7 +130,7 @@ export const LEAVE_MUX = defineCommand({
   apply: (context, command) => end(context, command, "left"),
 });
 
-/** The leader has not heard from the MUX for lease + withdrawal + margin. */
+/** Marks a MUX as lost. Proposed when the leader has received nothing from it for lease + withdrawal + margin. */
 export const LOSE_MUX = defineCommand({
   kind: "lose-mux",
   fields: INCARNATION,

@@ -69,7 +69,7 @@ export const REPORT_UNROUTED = defineCommand({
   },
 });
 
-/** The same for several hosts, whose members are then compared only once (`stages/route-reports.ts`). */
+/** `report-unrouted` for several hosts, so that flows move only once after a common fault (`stages/route-reports`). */
 export const REPORT_ROUTES = defineCommand({
   kind: "report-routes",
   level: LEVEL_OF.unroutedMembers,
@@ -90,7 +90,7 @@ function putRoutes(state: State, { name, incarnation, subnets }: field.ValuesOf<
   state.placements.revision++;
 }
 
-/** Stores what makes a host a possible carrier (`carriers.ts`). Empty lists: its server is none of its DIPs. */
+/** Stores what makes a host a possible carrier (`carriers.ts`). Empty lists: the server itself is not a DIP. */
 export const DECLARE_SERVER = defineCommand({
   kind: "declare-server",
   level: LEVEL_OF.agentlessMembers,

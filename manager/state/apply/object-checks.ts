@@ -6,7 +6,7 @@
  * (R1) A pool that a VIP's spec names exists in its tenant and is not being deleted.
  * (R2) An address belongs to one VIP, and then to no DIP.
  * (R3) No rule's port lies in a range that can be granted. An owned range is recalled, and its rule waits.
- * (R4) The rules fit into the tables of the smallest live MUX. While none is live, they leave one able to join.
+ * (R4) The rules fit into the tables of the smallest live MUX. While none is live, they fit a MUX that may join.
  * (R5) A VIP can give the members of its pools what it guarantees: minimum ports, a port of inbound NAT.
  * (R6) Named security groups exist.
  * (R7) A tenant keeps to its limits.
@@ -68,7 +68,7 @@ function checkStored(request: ObjectRequest, object: CheckedObject): void {
     );
 }
 
-/** Returns the maximum number of rules, and who holds that many. */
+/** Returns the maximum number of rules, and a description of the MUX that sets this limit. */
 function ruleCapacityOf(state: State): { readonly capacity: number; readonly holder: string } {
   const { muxes } = state;
   if (muxes.liveCount > 0 || !state.has("rulesWithoutMux"))

@@ -1,6 +1,6 @@
 /**
  * Compares the ranges that a new process of a host declares with those that its DIPs own. Undeclared ranges are
- * orphaned: they are unused, and their quarantine begins. In an epoch that is not settled the hello overrides the
+ * orphaned: they are unused, and their quarantine begins. In an epoch that is not settled the declaration overrides the
  * restored state; see `cluster-epoch`.
  */
 import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
@@ -73,7 +73,7 @@ export function orphan(
 /** Like `orphan`, for a host that declares nothing. */
 export const orphanAll = (context: ApplyContext, dip: DipRecord): number => orphan(context, dip, NOTHING);
 
-/** DIPs with a standing reserve that own ranges of the address although it has no VIP, in order of id. */
+/** DIPs with a port reserve that own ranges of the address although it has no VIP, in order of id. */
 function strandedOwners(state: State, vip: IpAddress): readonly DipRecord[] {
   if (state.objects.vipAt(vip) !== null) return [];
   const owners = new Set(spacesAt(state, vip).flatMap(({ ownedByDip }) => [...ownedByDip.keys()]));

@@ -98,7 +98,7 @@ function specOf(request: ObjectRequest, tenant: string, name: string): BackendPo
   return request.state.objects.pool(tenant, name)?.spec ?? null;
 }
 
-/** `user` is the stored VIP when the problem belongs to a pool. */
+/** Checks one VIP's guarantees. `user`: the VIP's name for messages if `object` is one of its pools, else null. */
 function check(
   request: ObjectRequest,
   object: CheckedObject,

@@ -55,7 +55,7 @@ export function checkPool(request: ObjectRequest, object: CheckedObject, spec: B
   const family = oneFamily(spec);
   const vips = before !== null && isPool(before) ? request.state.objects.usersOf(before.poolId) : [];
   for (const vip of vips) {
-    // A VIP that the request changes as well is checked in its own turn.
+    // A VIP that the request changes as well is checked by `checkVip`.
     if (
       family === null ||
       family === familyOf(vip.spec.address) ||

@@ -36,13 +36,13 @@ const EPOCH_RETRY_MS = 1_000;
 const KEPT_RETRY_MS = 1_000;
 
 /**
- * Retry time in ms when ports are recalled. They return as their flows end, so that earlier retries find
- * little. Well below the time after which a claim expires.
+ * Retry time in ms when ports are recalled. They return only as their flows end, so an earlier retry would find
+ * few. Well below the time after which a claim expires.
  */
 const CLAIM_RETRY_MS = 10_000;
 
 /**
- * A DIP with a standing reserve claims this multiple of what it owns, up to its fair share. Its host can only request
+ * A DIP with a port reserve claims this multiple of what it owns, up to its fair share. Its host can only request
  * what the flows of the moment need, and each round of recalls may take more than a minute.
  */
 const CLAIM_GROWTH = 32;
@@ -274,7 +274,7 @@ function topOwners(context: ApplyContext, space: PortSpace): string {
 /** Earliest cluster time at which a quarantined range of the space becomes free; Infinity without any. */
 const freeAtMs = (space: PortSpace): number => space.firstQuarantine?.endMs ?? Infinity;
 
-/** Time in ms for which ranges rest after the DIP has released them. */
+/** Quarantine in ms of the ranges that the DIP releases. */
 const restMsOf = (state: State, dip: DipRecord): number =>
   hasReserve(state, dip) ? SHORT_QUARANTINE_MS : QUARANTINE_MS;
 

@@ -23,7 +23,7 @@ export function checkTenant(request: ObjectRequest, object: CheckedObject, spec:
     if (parsePrefix(space) === null)
       request.add(object, "INVALID_ARGUMENT", `spec.addressSpaces[${at}]`, `"${space}" is not a prefix`);
   });
-  // Stored objects must keep to the new limits. Objects of the request are checked in their own turn.
+  // Stored objects must meet the new limits. `checkTenantLimits` checks the objects of the request.
   const { objects } = request.state;
   const tenant = object.request.ref.name;
   const vips = objects.list("Vip", tenant);

@@ -53,7 +53,7 @@ export function checkVip(request: ObjectRequest, object: CheckedObject, spec: Vi
   checkSendFirst(request, object, spec);
 }
 
-/** Refuses two rules that send first from one port of a pool. Its datagrams could leave by only one of them. */
+/** Refuses two `sendFirst` rules on one backend port of a pool: its datagrams can have only one VIP and source port. */
 function checkSendFirst(request: ObjectRequest, object: CheckedObject, spec: VipSpec): void {
   if (!spec.rules.some(({ sendFirst }) => sendFirst)) return;
   const { tenant } = object.request.ref;

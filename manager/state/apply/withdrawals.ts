@@ -13,8 +13,8 @@ const NAMED = { tenant: field.label, name: field.label };
 type Named = field.ValuesOf<typeof NAMED>;
 
 /**
- * Withdraws a VIP. An operator's command replaces the reason and the end of a current withdrawal. Overload never does,
- * because an operator's command may have been committed since it was detected.
+ * Withdraws a VIP. An operator's command replaces the reason and the end of a current withdrawal. A command for
+ * overload does not, because an operator's command may have been committed since it was detected.
  */
 export const WITHDRAW_VIP = defineCommand({
   kind: "withdraw-vip",
@@ -22,7 +22,7 @@ export const WITHDRAW_VIP = defineCommand({
     ...NAMED,
     /** Reason for people, 1..256 characters. */
     reason: field.text,
-    /** 30 or more. 0: as the VIP's `overload` says; for repeated overload longer each time (`overload-backoff`). */
+    /** Duration, 30 or more. 0: from the VIP's `overload`, and longer for repeated overload (`overload-backoff`). */
     forSeconds: field.integer(0, 86_400),
     /** True when MUXes detected an overload, false for an operator's request. */
     isOverload: field.flag,

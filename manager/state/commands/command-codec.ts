@@ -89,7 +89,7 @@ function readSubmitted(stored: unknown, name: string, level: number): SubmittedC
   return { ...readRequest(fields.slice(1), level), actor: first.slice(1) };
 }
 
-/** A session has 32 hex digits, and so is never taken for a kind. */
+/** A session has 32 hex digits, so it is never mistaken for a command's kind. */
 function readRequest(fields: readonly unknown[], level: number): SubmittedCommand {
   const first = text.read(fields[0], "kind", level);
   if (!isSession(first)) return { origin: null, command: readCommand(fields, 0, level) };
@@ -109,7 +109,7 @@ function isSession(value: string): boolean {
   return true;
 }
 
-/** Most commands of the log are requests for ports. Literals write and read them several times as fast as the row. */
+/** Fast path for `allocate-snat`, the most frequent command: several times as fast as the generic codec. */
 function writeCommand(command: Command, name: string, level: number): readonly unknown[] {
   if (command.kind !== "allocate-snat" || command.groupId !== undefined) return COMMANDS.write(command, name, level);
   return [command.kind, command.hostId, command.incarnation, command.dipId, command.protocol, command.ports];

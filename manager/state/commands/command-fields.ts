@@ -10,7 +10,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId } from "../../..
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, needsLevel } from "../../../lib/core/feature-level.js";
 
-/** `name` is that of the field, for messages. `level` is the feature level of the log entry. */
+/** Codec of one value. `name`: the field's name, for messages. `level`: the feature level of the log entry. */
 export interface Field<Value = unknown> {
   /** Throws INVALID_ARGUMENT for a malformed value. */
   readonly read: (stored: unknown, name: string, level: number) => Value;
@@ -85,7 +85,7 @@ export const flag: Field<boolean> = {
   write: (value) => (value ? 1 : 0),
 };
 
-/** A field that is stored in any case, as `blank` if it is absent. */
+/** An optional field that is always stored: as `blank` if it is absent. */
 export const absentAs = <Value, const Blank extends Value>(
   blank: Blank,
   field: Field<Value>,
@@ -108,8 +108,8 @@ export const list = <Item>(item: Field<Item>): Field<readonly Item[]> => ({
 });
 
 /**
- * A field at the end of its record that may be absent, and needs the level `since` otherwise. `noun` names it in that
- * refusal. Absent fields are not stored, or as null if another one follows.
+ * An optional field at the end of its record. Writing a value needs the feature level `since`; `noun` names the field
+ * in the error. Absent fields are not stored, or as null if another one follows.
  */
 export const optional = <Value>(
   field: Field<Value>,

@@ -1,4 +1,4 @@
-/** A command of the log is one row. Its type, its stored bytes and its effect all follow from that. */
+/** Each command of the log is defined by one `Row`, which gives its type, its encoding and its effect. */
 import { FEATURE_LEVEL_FIRST, needsLevel } from "../../../lib/core/feature-level.js";
 import type { ApplyContext } from "../apply/outcome.js";
 import { type Fields, malformed, readArray, record, type ValuesOf } from "./command-fields.js";
@@ -6,13 +6,13 @@ import type { CommandResult } from "./results.js";
 
 export interface Row<Kind extends string = string, Of extends Fields = Fields, Result = CommandResult> {
   readonly kind: Kind;
-  /** First feature level at which it is written. Left out: all. */
+  /** Lowest feature level at which the command may be written. Absent: any level. */
   readonly level?: number;
-  /** Names it in the refusal below that level. Left out: its kind. */
+  /** Name of the command in the error for a feature level below `level`. Absent: `kind`. */
   readonly noun?: string;
-  /** True if it can take milliseconds. It then begins a step of its own, so that other work gets a turn before. */
+  /** True if `apply` can take milliseconds. The state machine then yields to the event loop before the command. */
   readonly isLong?: true;
-  /** In the order in which they are stored. */
+  /** Fields of the command, in the order in which they are stored. */
   readonly fields: Of;
   /** Checks everything before it changes anything, so that a refused command has no effect. */
   apply(context: ApplyContext, command: ValuesOf<Of>): Result;
@@ -27,13 +27,13 @@ export type FieldsOf<Of extends AnyRow> = ValuesOf<Of["fields"]>;
 /** The command of a row; of several rows, their union. */
 export type CommandOfRow<Of extends AnyRow> = Of extends AnyRow ? { readonly kind: Of["kind"] } & FieldsOf<Of> : never;
 
-/** Finds the row of a command. It is also the field that stores any command of the rows, as `[kind, ...fields]`. */
+/** Builds a table of rows by kind. The table is also the `Field` that stores a command as `[kind, ...fields]`. */
 export function commandTable<Of extends AnyRow>(rows: readonly Of[]) {
   const byKind = new Map(rows.map((row) => [row.kind as unknown, { row, codec: record(row.fields) }]));
   const find = (kind: unknown) => byKind.get(kind) ?? malformed(`unknown kind ${JSON.stringify(kind)}`);
   return {
     rows,
-    /** The caller passes only this command to the row. */
+    /** The cast is safe as long as the caller passes only this command to the row's `apply`. */
     rowOf: (command: CommandOfRow<Of>) => find(command.kind).row as Row<string, Fields, ReturnType<Of["apply"]>>,
     read: (stored: unknown, name: string, level: number): CommandOfRow<Of> => {
       const [kind, ...fields] = readArray(stored, name);

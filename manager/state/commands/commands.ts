@@ -117,7 +117,7 @@ export interface SubmittedCommand {
   readonly actor?: string;
 }
 
-/** Kinds of commands that may change what carriers depend on (`../carriers.ts`). */
+/** Kinds of commands that may change the choice of carriers (`../carriers.ts`). */
 const DECIDING: ReadonlySet<Command["kind"]> = new Set([
   ...(["apply-objects", "activate", "register-host", "change-dips", "declare-server", "fence-host"] as const),
   ...([

@@ -45,7 +45,7 @@ export type CommandValue =
   /** `changed` is false when the host was already in the requested state. */
   | { readonly kind: "host-drained"; readonly hostId: HostId; readonly changed: boolean }
   | { readonly kind: "host-undrained"; readonly hostId: HostId; readonly changed: boolean }
-  /** `dip` is the active member now, in this epoch. `changed` is false when it was that before. */
+  /** `dip` is the active member now, in this epoch. `changed` is false if it was active already. */
   | {
       readonly kind: "pool-switched";
       readonly poolId: PoolId;

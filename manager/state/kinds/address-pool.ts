@@ -1,4 +1,4 @@
-/** AddressPool in the state. `../addresses` has the choice of addresses, and their rests. */
+/** AddressPool in the state. `../addresses` has the choice of addresses, and their quarantine after a deletion. */
 import { checkAddressPools } from "../addresses/checks.js";
 import type { Stored } from "../objects.js";
 import type { Behaviour } from "./behaviour.js";

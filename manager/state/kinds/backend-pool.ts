@@ -52,7 +52,7 @@ export const backendPool: Behaviour<PoolObject> = {
   create: ({ objects }, pool) => ({ ...pool, poolId: objects.nextPoolId++ as PoolId }),
   store,
   remove,
-  // A VIP may still name it in the version that MUXes use.
+  // A VIP may still name the pool in the version that MUXes use.
   mustWait: ({ objects }, pool) => pool.deleting && objects.usersOf(pool.poolId).length > 0,
   beforeActivation: settleDrains,
   idOf: ({ poolId }) => poolId,
@@ -81,7 +81,7 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   }
   if (versionsOf(pool).every(({ probe }) => probe === null)) for (const id of now) state.health.remove(poolId, id);
   for (const id of now) state.dips.must(id).pools.add(poolId);
-  // Not while a snapshot is read, which has the health of its members.
+  // New members await their first health check. Skipped while a snapshot is read, which contains their health.
   if (pool.updatedIndex > state.appliedIndex)
     for (const id of now) if (!left.has(id)) awaitHealthCheck(state, poolId, id, pool.updatedIndex);
   // The rows about a member do not depend on the other members.
@@ -94,7 +94,7 @@ function store(state: State, pool: PoolObject, before: PoolObject | null): void 
   for (const vip of state.objects.usersOf(poolId)) {
     const natPorts = assignNatPorts(state.objects, vip);
     if (vip.spec.inboundNat.length + (vip.active?.inboundNat.length ?? 0) > 0) state.projection.vipChanged(vip.vipId);
-    if (wasAgentless !== hasAgentless(pool)) state.projection.vipChanged(vip.vipId); // its rules allow FastPath or not
+    if (wasAgentless !== hasAgentless(pool)) state.projection.vipChanged(vip.vipId); // agentless pools have no FastPath
     if (!isEqual(natPorts, vip.natPorts)) state.objects.put({ ...vip, natPorts });
     if (isSpecNew(pool, before) && vip.spec.outbound?.pools.includes(pool.ref.name) === true)
       state.snat.lendingChanged(vip.spec.address);

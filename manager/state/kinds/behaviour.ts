@@ -1,4 +1,4 @@
-/** The Managers' side of a kind of object: what its objects need of others, and what follows from their changes. */
+/** Hooks with which the state machine validates, stores, activates and removes the objects of one kind. */
 import type { LogIndex, PoolId } from "../../../lib/core/brands.js";
 import type { CheckedObject, ObjectRequest } from "../apply/object-request.js";
 import type { Drain } from "../drain-table.js";
@@ -12,7 +12,7 @@ export interface SharedResource<Stored extends AnyStoredObject> {
   /** Plural for messages: "internal VIPs". */
   readonly noun: string;
   readonly limit: number | ((muxes: readonly Mux[]) => number);
-  /** Amount that an object takes with this spec, if `stored` has its name now. Left out: 1. */
+  /** Amount that an object with this spec uses. `stored`: the object that it replaces, or null. Absent: 1. */
   amount?(spec: Stored["spec"], stored: Stored | null, state: { drainsOf(pool: PoolId): readonly Drain[] }): number;
 }
 
@@ -22,9 +22,9 @@ export interface Behaviour<Stored extends AnyStoredObject> {
    * use the kind, so a change is in force with the entry that stores it. A deletion always takes two entries.
    */
   readonly activation: "staged" | "immediate";
-  /** First element of its lines in a snapshot. No other line may have it. */
+  /** First element of the kind's lines in a snapshot. No other line may have it. */
   readonly snapshotTag: string;
-  /** Words for the refusal, if only operators of the site may write the kind: "mirror packets". */
+  /** Set if only operators of the site may write the kind. Returns the action for the error: "mirror packets". */
   readonly reservedAction?: (name: string) => string;
   /** True if its objects belong to the site. They are stored in tenant default, and do not prevent its deletion. */
   readonly isSiteWide?: true;
@@ -42,14 +42,14 @@ export interface Behaviour<Stored extends AnyStoredObject> {
   create?(state: State, object: Stored): Stored;
   /** Puts the object into `state.objects`, and updates what depends on it. Left out: nothing depends on it. */
   store?(state: State, object: Stored, before: Stored | null): void;
-  /** The same for its removal. */
+  /** Removes the object from `state.objects`, and updates what depends on it. Left out: nothing depends on it. */
   remove?(state: State, object: Stored): void;
   /** True delays the activation of a change or deletion. The object stays pending. */
   mustWait?(state: State, object: Stored): boolean;
   /** Runs just before MUXes get the new spec. */
   beforeActivation?(state: State, object: Stored, index: LogIndex): void;
 
-  /** Number that changes with the status of its objects, if MUXes do not see that. Watches then send all of them. */
+  /** Counter of status changes that the MUX view does not show. When it changes, watches resend the kind's objects. */
   statusRevision?(state: State): number;
 
   /** Orders objects in snapshots and activations. Left out: they are ordered by their keys. */

@@ -21,7 +21,7 @@ const BEHAVIOURS: { readonly [Kind in ObjectKind]: Behaviour<Stored<Kind>> } = {
   AddressPool: addressPool,
 };
 
-/** The caller passes only objects of this kind to it. */
+/** The caller must pass only objects of this kind to the returned hooks. */
 export const behaviourOf = (kind: ObjectKind): Behaviour<AnyStoredObject> => BEHAVIOURS[kind];
 
 /** True if MUXes use objects of this kind. The others are in force with the entry that stores them. */

@@ -1,4 +1,4 @@
-/** MirrorSession in the state: what sessions need of backends, and of each other. */
+/** MirrorSession in the state: checks each session against the backends and the other sessions. */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { objectKey, type ObjectRef } from "../../../lib/objects/kinds.js";
 import type { MirrorSessionSpec } from "../../../lib/objects/mirror-session.js";

@@ -34,7 +34,7 @@ export const securityGroup: Behaviour<Stored<"SecurityGroup">> = {
   },
 };
 
-/** Hosts judge flows by the group, and MUXes the pings of its VIPs. */
+/** Marks the views that use the group: hosts filter flows with it, and MUXes filter pings to its VIPs. */
 function groupChanged(state: State, { tenant, name }: ObjectRef): void {
   hostsOfTenantChanged(state, tenant);
   for (const { ref, active, vipId } of state.objects.allVips())

@@ -9,7 +9,7 @@ import type { Behaviour } from "./behaviour.js";
 export const tenant: Behaviour<Stored<"Tenant">> = {
   activation: "staged",
   snapshotTag: "tenant",
-  // The object limits its tenant.
+  // Only operators of the site may write it, because it sets the tenant's limits.
   reservedAction: (name) => `change or delete Tenant "${name}"`,
   shared: [],
   check: checkTenant,

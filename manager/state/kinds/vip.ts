@@ -81,7 +81,7 @@ function remove(state: State, object: VipObject): void {
   releaseAddress(state, object);
 }
 
-/** An address of a pool rests, because clients and their caches of DNS still send to it. */
+/** Frees the address. One of an AddressPool is quarantined first, because clients and DNS caches still use it. */
 function releaseAddress(state: State, { ref: { tenant, name }, spec: { address } }: VipObject): void {
   state.addresses.free(address);
   const restMs = (poolWith(poolsAfter(state, []), address)?.spec.restSeconds ?? 0) * 1_000;

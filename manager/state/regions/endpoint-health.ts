@@ -17,7 +17,7 @@ export interface EndpointHealth {
   readonly reason: string;
   /** Cluster time in ms of the last change of `isUp`. */
   readonly changedMs: number;
-  /** The same on the wall clock of the leader, for display. */
+  /** Time of that change on the wall clock of the leader, for display. */
   readonly changedWallMs: number;
   /** Cluster time in ms since which the checks of an endpoint that is down pass; null: they fail, or it is up. */
   readonly passingSinceMs: number | null;
@@ -67,7 +67,7 @@ export function afterResult(
   return known.passingSinceMs === null ? { ...known, reason: "", passingSinceMs, roundTripMs } : known;
 }
 
-/** Small changes of a round trip are not stored: at least 5 ms, and a quarter of the known one. */
+/** True if a new round-trip time is worth storing: it differs by more than 5 ms and more than 25 %. */
 const hasMoved = (known: number, measured: number): boolean =>
   measured > 0 && (known === 0 || Math.abs(measured - known) > Math.max(5, known / 4));
 

@@ -1,4 +1,4 @@
-/** Selects the regional endpoints that an answer may contain. */
+/** Selects the regional endpoints that a DNS answer may contain. */
 import type { EndpointHealth } from "./endpoint-health.js";
 import type { GlobalEndpointSpec, RegionalEndpoint } from "../../../lib/objects/global-endpoint.js";
 

@@ -1,6 +1,6 @@
 /**
- * Decides whether a server may join, and as what. A Manager asks before it writes to the log, so that strangers cause
- * no entries, and every replica asks again when it applies the entry, so that joins at the same time see each other.
+ * Decides whether a server may join, and as what. A Manager checks before it proposes, so that unauthenticated clients
+ * cause no log entries. Every replica checks again when it applies the entry, to detect conflicts of concurrent joins.
  */
 import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
 import { isServerRole, type ServerRole } from "../../../lib/core/join-token.js";
@@ -23,11 +23,11 @@ export const JOIN = {
     raftPort: field.integer(1, 65_535),
     apiPort: field.integer(1, 65_535),
   }),
-  /** Null: the founder, whose Manager has the node id `nodeIdMin`. */
+  /** Null for the site's first server, whose Manager has the node id `nodeIdMin`. */
   token: field.nullable(field.record({ id: field.text, secretHash: field.text })),
   /** Lowest node id that Raft has never had. */
   nodeIdMin: field.count,
-  /** Wall clock of the Manager that took the request. */
+  /** Wall clock of the Manager that received the request. */
   nowMs: field.count,
 };
 
@@ -47,7 +47,7 @@ export interface Admitted {
 
 const refusal = (code: ErrorCode, message: string): AnantaError => new AnantaError(code, message);
 
-/** Returns the refusal instead of throwing it. A server that is a member as it asks is returned as the same object. */
+/** Returns the refusal instead of throwing it. If the join changes nothing, the result has the stored `Server`. */
 export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError {
   const { servers } = facts;
   const known = servers.withKey(join.server.publicKey);
@@ -67,7 +67,7 @@ export function admit(facts: AdmissionFacts, join: Join): Admitted | AnantaError
   return { server: { ...join.server, ...ofTenant, roles, nodeId, joinedAtMs: join.nowMs, phase: "member" }, token };
 }
 
-/** The key is proof enough. A server that runs no Manager gets one if the site has room for it by now. */
+/** Readmits a known key without a token. A server with the role manager but no Manager gets one if there is room. */
 function admitAgain(servers: ServerView, known: Server, join: Join): Admitted | AnantaError {
   if (known.phase !== "member") return removedError(known);
   const { name, address, roles } = join.server;
@@ -155,7 +155,7 @@ export function lastManagerError(servers: ServerView, { name, nodeId }: Server):
 
 /**
  * Refuses the MUX or host of a removed server. A replica that has just started, or is behind, does not yet refuse the
- * server's key, and passes its hello on.
+ * server's key, and forwards the registration to the leader.
  */
 export function refuseRemoved(context: ApplyContext, name: string): Refusal | null {
   const server = context.state.servers.named(name);

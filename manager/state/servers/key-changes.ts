@@ -13,20 +13,20 @@ const level = LEVEL_OF.keys;
 
 const again = (message: string): AnantaError => new AnantaError("FAILED_PRECONDITION", message, { retry: true });
 
-/** A server that is not yet cut off would hear of a new key. */
+/** Refuses a rotation while a server is being removed: it may still be connected, and would receive the new key. */
 function removalInProgress(servers: ServerView): AnantaError | null {
   const leaving = servers.all().find(({ phase }) => phase === "leaving");
   return leaving === undefined ? null : again(`server ${leaving.name} is still being removed`);
 }
 
-/** Certificate with which a token or a credential is asked for. */
+/** Client certificate of the request that creates a token or a credential. */
 export const MAKER = field.optional(field.record({ publicKey: field.text, generation: field.count }), level);
 
 /** Returns the field `madeWith` of a token or a credential. */
 export const madeWith = (state: Pick<State, "has">, maker: field.ValueOf<typeof MAKER>) =>
   maker !== undefined && state.has("makerKeys") ? { madeWith: maker.publicKey } : {};
 
-/** True if that certificate has lost its rights while the request was on its way. */
+/** True if the request's certificate (`MAKER`) has become invalid since the request was authenticated. */
 export function hasEnded(servers: ServerView, maker: field.ValueOf<typeof MAKER>): boolean {
   if (maker === undefined) return false;
   const server = servers.withKey(maker.publicKey);
@@ -48,7 +48,7 @@ const ROTATE_AUTHORITY = defineChange({
       atMs: field.count,
       sealedKeys: field.list(field.record({ publicKey: field.text, sealed: field.text })),
     }),
-    /** Null: the former CA was stolen. */
+    /** Signature with which the former CA endorses the new one. Null: the former CA was stolen. */
     successor: field.nullable(field.record({ pin: field.text, publicKey: field.text, signature: field.text })),
   },
   apply({ state: { servers } }, { next, successor }) {
@@ -66,7 +66,7 @@ const ROTATE_AUTHORITY = defineChange({
   },
 });
 
-/** Notes that servers have fetched certificates of a CA. */
+/** Records that servers have fetched certificates of a CA. */
 const FOLLOW_AUTHORITY = defineChange({
   kind: "follow-authority",
   level,
@@ -105,7 +105,7 @@ const ROTATE_MUX_KEY = defineChange({
   },
 });
 
-/** Time in ms after which a server loses its turn. It may have died, or gone back to the shared key. */
+/** Time in ms after which a server's exclusive turn to restart expires. It may have died, or kept the shared key. */
 const TURN_MS = 300_000;
 
 /** Returns the server that may restart its MUX and Host Agent now. The clocks of the Managers may differ. */
@@ -163,7 +163,7 @@ const CREATE_CREDENTIAL = defineChange({
     if (known !== null || servers.withKey(credential.publicKey) !== null)
       return new AnantaError("ALREADY_EXISTS", "the site knows this key already; make a new one");
     if (servers.credentials().length >= CREDENTIALS_MAX) {
-      // A revocation finds what was made with a credential only through it.
+      // Keep credentials that created other tokens or credentials: a revocation finds those through their creator.
       const makers = new Set(
         [...servers.credentials(), ...servers.tokens()].flatMap((one) => (one.isRevoked ? [] : one.madeWith)),
       );

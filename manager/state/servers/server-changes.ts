@@ -34,7 +34,7 @@ const CREATE_TOKEN = defineChange({
   },
   apply({ state }, { token, nowMs, createdBy, managersMax, maker, tenant }) {
     const { servers } = state;
-    // The request may have been on its way when the removal began.
+    // The request may have been in flight when the removal began.
     const leaving = servers.all().find((server) => server.phase === "leaving" && isIdentityOf(server, createdBy));
     if (leaving !== undefined) return removedError(leaving);
     if (hasEnded(servers, maker)) return endedError();
@@ -101,7 +101,7 @@ const MOVE_SERVER = defineChange({
   },
 });
 
-/** Begins the removal of a server, and ends the tokens that it has made. */
+/** Begins the removal of a server, and revokes the tokens that it has created. */
 const REMOVE_SERVER = defineChange({
   kind: "remove",
   fields: { publicKey: field.text },
@@ -112,7 +112,7 @@ const REMOVE_SERVER = defineChange({
     if (refusal !== null) return refusal;
     servers.put({ ...server, phase: "leaving" });
     servers.revokeTokens(({ createdBy }) => isIdentityOf(server, createdBy));
-    // Credentials of people outlive the server on which they were made. If that is stolen, so is the CA.
+    // Credentials created on a Manager's server stay valid: if that server is stolen, the CA must be rotated anyway.
     if (isIdentityOf(server, `operator/${server.name}`) && !server.roles.includes("manager"))
       servers.revokeMadeBy(`operator/${server.name}`);
     return server.name;
@@ -138,7 +138,7 @@ const FORGET_SERVER = defineChange({
   },
 });
 
-/** Notes that an operator has removed the server's replica from the cluster. */
+/** Records that an operator has removed the server's replica from the cluster. */
 const RETIRE_MANAGER = defineChange({
   kind: "retire-manager",
   fields: { nodeId: field.integer(1, 65_535) },

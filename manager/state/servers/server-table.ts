@@ -17,17 +17,17 @@ export interface Server {
   readonly nodeId: number;
   /** Wall clock in ms since 1970. */
   readonly joinedAtMs: number;
-  /** `leaving`: the leader takes its replica, MUX and host away. `removed`: only the refusal of its key remains. */
+  /** `leaving`: the leader is removing its replica, MUX and host. `removed`: only the refusal of its key remains. */
   readonly phase: "member" | "leaving" | "removed";
-  /** Id of the token with which it has joined. Absent: the founder, or it joined below feature level 9. */
+  /** Id of the token with which it has joined. Absent: the site's first server, or it joined below feature level 9. */
   readonly tokenId?: string;
-  /** Tenant of that token. */
+  /** Tenant to which its join token has bound the server. Absent: none. */
   readonly tenant?: string;
   /** Generation of the newest CA whose certificates it has fetched. Absent: 1. */
   readonly generation?: number;
   /** True: its MUX and Host Agent have keys of their own. */
   readonly hasRoleKeys?: true;
-  /** Wall clock in ms at which it last got the turn to restart them for that. */
+  /** Wall clock in ms at which the server was last allowed to restart its MUX and Host Agent with their own keys. */
   readonly turnAtMs?: number;
 }
 
@@ -52,10 +52,10 @@ export interface Token {
   readonly tenant?: string;
 }
 
-/** The last rotation of the CA. It has no secret that a server's key does not protect. */
+/** The last rotation of the CA. Its only secret, the CA's key, is encrypted with the keys of servers. */
 export interface Rotation {
   readonly generation: number;
-  /** PEM. */
+  /** Certificate of the new CA, as PEM. */
   readonly certificate: string;
   /** Wall clock in ms since 1970. */
   readonly atMs: number;
@@ -83,7 +83,7 @@ export interface Credential {
 export const credentialState = ({ isRevoked, expiresAtMs }: Credential, nowMs: number) =>
   isRevoked ? "revoked" : nowMs >= expiresAtMs ? "expired" : "valid";
 
-/** Without the maker's key, every credential of its identity may have been used. */
+/** True if the credential may have created the item. Without `madeWith`, any credential of that identity matches. */
 const isMadeWith = ({ createdBy, madeWith }: Token | Credential, { identity, publicKey }: Credential): boolean =>
   createdBy === identity && (madeWith ?? publicKey) === publicKey;
 
@@ -153,7 +153,7 @@ export class ServerTable {
     return this.#servers.get(publicKey) ?? null;
   }
 
-  /** The latest server of this name. Only that one can be in another phase than `removed`. */
+  /** The latest server of this name. All earlier ones are in the phase `removed`. */
   named(name: string): Server | null {
     return this.all().findLast((server) => server.name === name) ?? null;
   }

@@ -1,7 +1,7 @@
 /**
- * Copy-on-write for long readings. A snapshot of a large state is written in slices while later entries are applied,
- * but must have the state of one log index. Code that changes a mutable part first calls `keep`, and an active reading
- * then stores a copy of the old content.
+ * Copy-on-write for long reads (`Reading`). A snapshot of a large state is written in slices while later entries are
+ * applied, but must have the state of one log index. Code that changes a mutable part first calls `keep`, and an active
+ * reading then stores a copy of the old content.
  *
  *     begin() -> Reading ... of(part): as it was at `begin` ... end()
  *

@@ -44,7 +44,7 @@ export function readObject(line: ObjectLine): AnyStoredObject | null {
     ref: { kind, tenant, name },
     labels: Object.fromEntries(labels),
     spec,
-    active: active === 0 ? null : active === 1 ? spec : active, // equal versions share one object: comparing them is free
+    active: active === 0 ? null : active === 1 ? spec : active, // equal versions share one object
     generation,
     createdIndex,
     updatedIndex,

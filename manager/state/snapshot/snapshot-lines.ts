@@ -34,15 +34,15 @@ export type HeadLine = ["head", LogIndex, number, Site | null, number, number];
 export type EpochLine = ["epoch", number, LogIndex, readonly HostId[]];
 export type FenceLine = ["fence", HostId, LogIndex, string];
 export type ReplicaLine = ["replica", NodeId, number, string];
-/** From feature level 8 on; the last two from level 9 on. */
+/** From feature level 8 on; "credential" and "rotation" from level 9 on. */
 export type ServerLine = ["server", Server] | ["token", Token] | ["credential", Credential] | ["rotation", Rotation];
 /** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
 export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, BackendTuple?];
 /** From feature level 10 on, in place of a `DipLine`. */
 type PortDipLine = ["port-dip", DipId, backend: DipId, PoolId, Port, isReplaced: 0 | 1];
-/** The same for a carrier DIP. Host and locator are 0 if it has ended. */
+/** From feature level 10 on, in place of a `DipLine`. Host and locator are 0 if it has ended. */
 type CarrierDipLine = ["carrier-dip", DipId, member: DipId, HostId | 0, IpAddress | 0, readonly PoolId[]];
-/** From feature level 8 on, for a DIP that has any of them. "": none. */
+/** From feature level 8 on, for a DIP that has an identity or a name, or is replaced. "": none. */
 type BackendTuple = readonly [identity: string, name: string, isReplaced: 0 | 1];
 /** From feature level 6 on, after the lines of DIPs, hosts and MUXes. */
 export type NextIdsLine = ["next-ids", DipId, HostId, MuxId];
@@ -78,7 +78,7 @@ export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
 export type TableTuple = readonly [revision: number, members: readonly (readonly [DipId, number])[], capacity?: number];
 /** Start, end, whether it has ended, and the port of a former member, or -1. */
 export type DrainLine = ["drain", PoolId, DipId, number, number, 0 | 1, number];
-/** From feature level 8 on: address, tenant and name of a deleted Vip, and the end of the rest. */
+/** From feature level 8 on: address, tenant and name of a deleted Vip, and the end of the address's quarantine. */
 export type RestLine = ["rest", IpAddress, string, string, number];
 export type WithdrawnLine = ["withdrawn", VipId, string, number, number];
 /** Number of recent withdrawals, duration of the last one, and time since which there was no overload. */

@@ -183,7 +183,7 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       return;
     }
     case "networks":
-      state.muxes.put({ ...state.muxes.get(line[1])!, networks: line[2] }); // its line came first, as below
+      state.muxes.put({ ...state.muxes.get(line[1])!, networks: line[2] }); // the "mux" line came first
       return;
     case "unrouted":
       state.hosts.put({ ...state.hosts.get(line[1])!, unrouted: line[2] });

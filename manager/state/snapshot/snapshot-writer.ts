@@ -92,7 +92,7 @@ export function* writeSnapshot(capture: StateCapture): Generator<Uint8Array, voi
   for (const chunks of capture.steps()) yield* chunks;
 }
 
-/** Fixes the set of parts at once. Their content is read later, as it was when the reading began. */
+/** Collects the records to write now. Their content is read later, as it was when the reading began. */
 function linesOf(state: State, reading: Reading): Iterable<Line | ObjectLine> {
   const { objects, sessions, snat, featureLevel } = state;
   return parts([

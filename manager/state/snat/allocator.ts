@@ -40,7 +40,7 @@ export interface SnatSources {
 export interface ReleaseMoment {
   readonly nowMs: number;
   readonly index: LogIndex;
-  /** Its duration in ms. Default: `QUARANTINE_MS`. */
+  /** Duration of the quarantine in ms. Default: `QUARANTINE_MS`. */
   readonly restMs?: number;
 }
 

@@ -10,9 +10,9 @@ import { grantable, newcomersAt } from "./share.js";
 /** Ports that a DIP owns or could get now, at one group of its VIPs. */
 export interface PortCeiling {
   readonly ports: number;
-  /** Reason why it gets no more: its `maxPorts`, the free ports of the VIPs, or the MUXes' table. */
+  /** Reason why the DIP gets no more: its `maxPorts`, the free ports of the VIPs, or the MUXes' table. */
   readonly limit: "maxPorts" | "vip" | "muxTable";
-  /** VIPs that new flows of the DIP leave by. */
+  /** VIPs that new outbound flows of the DIP use as their source. */
   readonly vips: readonly { readonly address: IpAddress; readonly name: string }[];
 }
 

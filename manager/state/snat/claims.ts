@@ -117,8 +117,8 @@ const demandOf = (space: PortSpace, dip: DipId): number =>
   Math.max(space.ownedBy(dip) + (space.claims.get(dip)?.wanted ?? 0), guaranteed(space, dip));
 
 /**
- * Limit of demands in ranges when all ranges of the VIP, except those kept free, are shared by max-min: the largest
- * integer at which the shares fit. Infinity: all demands can be met.
+ * Max-min fair share in ranges: the largest cap per DIP at which all demands fit into the VIP's ranges, less those kept
+ * free. Infinity: all demands can be met.
  */
 export function fairLevel(space: PortSpace): number {
   const stock = space.ownedCount + space.quarantinedCount + space.freeCount - SCARCE_BELOW;

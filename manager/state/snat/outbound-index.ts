@@ -38,7 +38,7 @@ export interface VipLending {
 /** Optional fields of `outbound`. */
 type OutboundExtras = VipOutbound & { readonly minPorts?: number; readonly selection?: string };
 
-/** A key has up to 1,280 prefixes. Specs are never modified, so all members of a VIP share one. */
+/** Cache of `groupKey`, which joins up to 1,280 prefixes. Specs are immutable, so a VIP's members share one key. */
 const keys = new WeakMap<VipOutbound, string>();
 
 function keyOf(outbound: VipOutbound): string {

@@ -43,9 +43,9 @@ export interface GrantRun {
 /** Ranges that a DIP waits for; see `claims`. */
 export interface Claim {
   readonly dip: DipId;
-  /** Number of ranges that it requested. */
+  /** Number of ranges that the DIP requested. */
   readonly wanted: number;
-  /** Part of `wanted` that it lacks of its fair share. */
+  /** Part of `wanted` that lies within the DIP's fair share. */
   readonly ranges: number;
   /** Cluster time of the first request that found nothing, and the time at which the claim expires. */
   readonly sinceMs: number;
@@ -60,7 +60,7 @@ export interface Quarantine {
   /** Last owner. */
   readonly dip: DipId;
   readonly releasedAtMs: number;
-  /** Earliest cluster time at which it ends. */
+  /** Earliest cluster time at which the quarantine ends. */
   readonly endMs: number;
   readonly releaseIndex: LogIndex;
   /** Next quarantine of the same space. */
@@ -84,7 +84,7 @@ export class PortSpace {
   /** Total number of ranges that members lack up to `minRanges`. */
   shortfall = 0;
   readonly claims = new Map<DipId, Claim>();
-  /** Cached result of a computation; null: must be computed again. */
+  /** Cached result of `waterLevel` in `share.ts`; null: must be computed again. */
   knownLevel: { readonly stock: number; readonly newcomers: number; readonly level: number } | null = null;
   /** First and last item in the list of this space's quarantines, in order of their end. */
   firstQuarantine: Quarantine | null = null;
@@ -135,7 +135,7 @@ export class PortSpace {
   #findInWords(count: number, from: number): number {
     const aligned = ALIGNED[31 - Math.clz32(count)]!; // count is 1, 2, 4, 8, 16 or 32
     const start = from >>> 5;
-    // The first word is searched twice: first behind `from`, and at the end completely.
+    // The first word is searched twice: first from bit `from` on, and completely after the wrap-around.
     let mask = -1 << (from & 31);
     for (let step = 0; step <= WORDS; step++) {
       const word = (start + step) & (WORDS - 1);

@@ -6,7 +6,6 @@
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
 import { END_RANGE } from "./port-ranges.js";
 
-/** States of a range. */
 export const RANGE_FREE = 0;
 export const RANGE_OWNED = 1;
 export const RANGE_QUARANTINED = 2;
@@ -21,7 +20,7 @@ interface Page {
   readonly state: Uint8Array;
   /** DIP that owns the range, or last owned it during quarantine; 0: none. */
   readonly owner: Uint32Array;
-  /** Log entry that granted it; 0: none. A float holds every log index exactly. */
+  /** Log entry that granted the range; 0: none. A float holds every log index exactly. */
   readonly granted: Float64Array;
   /** Number of ranges that are not free. */
   usedCount: number;
@@ -31,7 +30,7 @@ export class RangeRecords {
   readonly #pages: (Page | null)[] = Array<null>(END_RANGE >>> PAGE_BITS).fill(null);
 
   stateOf(range: number): RangeState {
-    // only `set` writes it
+    // the cast is safe: only `set` writes `state`
     return (this.#pages[range >>> PAGE_BITS]?.state[range & WITHIN] ?? RANGE_FREE) as RangeState;
   }
 

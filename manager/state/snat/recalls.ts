@@ -33,7 +33,7 @@ export interface SurplusRecall {
   readonly dip: DipId;
   /** Number of ranges, at least 1. */
   readonly ranges: number;
-  /** Cluster time since which it is asked for any. */
+  /** Cluster time at which the recall began. It stays when `ranges` changes. */
   readonly sinceMs: number;
 }
 
@@ -128,7 +128,7 @@ export class Recalls {
     return [...(this.#ofDips.get(dip)?.values() ?? [])].sort(byPlace);
   }
 
-  /** All recalls in the same order. */
+  /** All recalls for rules, in order of (VIP, protocol, range). */
   all(): readonly Recall[] {
     return [...this.#ofDips.values()].flatMap((recalls) => [...recalls.values()]).sort(byPlace);
   }

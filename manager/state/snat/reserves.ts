@@ -1,5 +1,5 @@
 /**
- * Standing reserves: ports that a DIP owns before it needs them, so that its connections do not wait for the Managers.
+ * Port reserves: ports that a DIP owns before it needs them, so that its connections do not wait for the Managers.
  * Its Host Agent keeps between half of the reserve and all of it free (agent/control/port-reserve.ts).
  *
  * A DIP has a reserve for each group of its VIPs. It is the largest power of two of ranges within all of these bounds:
@@ -21,21 +21,21 @@ import type { State } from "../state.js";
 import type { OutboundVip } from "./outbound-index.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol } from "./port-ranges.js";
 
-/** 8,192 ports: 1.6 s of 5,000 lasting connections/s to one destination, which outlasts an election. */
+/** 8,192 ports: 1.6 s of 5,000 long-lived connections/s to one destination, which outlasts an election. */
 const RESERVE_MAX = 1_024;
 /** The 32 ports that a Host Agent requests for an idle DIP by itself. */
 export const RESERVE_MIN = 4;
 /**
- * 64 ports. Backends with an identity come and go, and the ports of each rest for 120 s. With reserves that take half
- * of what is left, some tens of them in that time would use up their VIP.
+ * 64 ports. Backends with an identity (containers) come and go, and the ports of each are quarantined for 120 s. If
+ * each reserve took half of what is left, a few dozen containers in that time would exhaust their VIP.
  */
 const CONTAINER_RESERVE_MAX = 8;
-/** Fractions for the bounds 2 and 3. */
+/** Fractions of the MUXes' table and of a VIP's ports that reserves may take (bounds 2 and 3 above). */
 const TABLE_SHARE = 1 / 4;
 const VIP_SHARE = 1 / 2;
 
 /**
- * True if the DIP has a standing reserve: the boot id of its host is a Host Agent's. Other clients of the SNAT service
+ * True if the DIP has a port reserve: the boot id of its host is a Host Agent's. Other clients of the SNAT service
  * would not learn of ports that they did not request.
  */
 export const hasReserve = (state: State, { hostId }: DipRecord): boolean =>

@@ -3,9 +3,9 @@
  *
  *   1. Reserved ranges: free ranges that members of the VIP's pools lack up to `minPorts` are only for them.
  *   2. Claims of others that were made before its own, if it has one (see `claims`).
- *   3. Scarcity: the last sixteenth of the ranges is shared by max-min. It is distributed like water that is poured
- *      over the DIPs and fills the lowest first. A DIP may rise to the resulting level and no further, so that a DIP
- *      without ports always finds some. From feature level 7 on, a DIP that is not there yet gets its part, too.
+ *   3. Scarcity: the last sixteenth of the ranges is shared by max-min. The DIPs that own least get ranges first
+ *      (water-filling). A DIP may rise to the resulting level and no further, so that a DIP without ports always
+ *      finds some. From feature level 7 on, one share is also kept for a future DIP.
  *   4. The number of free ranges.
  *
  * Owned ranges are never taken away for this. The result depends only on the state, so that every replica computes the
@@ -47,7 +47,7 @@ function claimedAhead(space: PortSpace, dip: DipId): number {
   for (const claim of space.claims.values()) {
     const isAhead =
       own === undefined || claim.sinceMs < own.sinceMs || (claim.sinceMs === own.sinceMs && claim.dip < dip);
-    // Its guaranteed ranges are counted in the shortfall. After a change of minPorts they may exceed its claim.
+    // The claimant's guaranteed ranges are in the shortfall. After a change of minPorts they may exceed its claim.
     if (isAhead) ahead += Math.max(0, claim.ranges - space.missingRanges(claim.dip));
   }
   return ahead;

@@ -25,7 +25,7 @@ export interface VipGuarantee {
   readonly tenant: string;
   /** Guaranteed ranges that are not owned yet. */
   readonly reserved: number;
-  /** Maximum that they could ever own. */
+  /** Maximum number of ranges that the VIP's DIPs could ever own together. */
   readonly most: number;
 }
 
@@ -35,7 +35,7 @@ export interface TenantShare {
   readonly weight: number;
   readonly owned: number;
   readonly reserved: number;
-  /** Maximum number of entries that it may own and have reserved. */
+  /** Maximum number of entries that the tenant may own and have reserved. */
   readonly share: number;
 }
 
@@ -169,8 +169,8 @@ export class TenantRanges {
   }
 
   /**
-   * Null: all tenants could own everything that their VIPs allow. O(tenants log tenants), but seldom computed: see
-   * (T4).
+   * Fair share per unit of weight (T3). Null: all tenants could own everything that their VIPs allow. O(tenants log
+   * tenants), but cached (T4).
    */
   #level(capacity: number): Level | null {
     if (this.#known?.capacity === capacity) return this.#known;
@@ -191,9 +191,9 @@ export const scarceBelow = (capacity: number): number => Math.max(1, Math.floor(
 
 interface TenantLimits {
   readonly weight: number;
-  /** Ranges that it already has. */
+  /** Ranges that the tenant owns or has reserved. */
   readonly held: number;
-  /** Maximum that it can have; >= held. */
+  /** Maximum number of ranges that the tenant can have; >= held. */
   readonly most: number;
 }
 

@@ -14,9 +14,9 @@ export function connectionShares(rows: readonly MuxPoolMember[], limit: number):
 }
 
 /**
- * Leaves the weight to the rows that take new flows: the member's `own` one if an agent runs it, and else the `chosen`
- * carriers. These also serve until the agent's first probe. `former` carriers are not probed, and get the verdict that
- * the others agree on.
+ * Returns all rows of the member. Only those that receive new flows keep their weight: `own` if an agent runs the
+ * member, else the `chosen` carriers, which also serve until that agent's first health check. `former` carriers run no
+ * health checks, and count as down if all serving rows are down.
  */
 export function carriedRows(
   own: MuxPoolMember | null,

@@ -31,13 +31,13 @@ export class EndpointCounts {
 
 /** Endpoints of one member of a pool. */
 interface MemberEndpoints {
-  /** For rules. Draining members keep them. */
+  /** Number of endpoints for the VIP's rules. Draining members keep them. */
   readonly rules: number;
   readonly nat: number;
 }
 
 const NONE: MemberEndpoints = { rules: 0, nat: 0 };
-/** By pool. Specs are never modified. */
+/** Cache of `endpointsByPool`. Specs are immutable, so it never becomes stale. */
 const known = new WeakMap<VipSpec, ReadonlyMap<string, MemberEndpoints>>();
 
 /** Endpoints that each member of a pool has because of the VIP, by name of the pool. */

@@ -15,14 +15,14 @@ import type { VipMap } from "../vip-map.js";
 import type { ItemSources } from "./item-sources.js";
 import { ANY_MEMBER, type MemberRow, type MemberRows } from "./member-rows.js";
 
-/** Maximum number of served ports in a probe. Each is a check per interval, and bytes in the item of every member. */
+/** Maximum number of ports that a health check tests. Each costs a check per interval, and bytes per member. */
 export const SERVED_MAX = 64;
 
-/** True if the host of the DIP probes it for the pool. */
+/** True if the DIP's host runs the pool's health check on it. */
 export const isHealthChecked = (sources: ItemSources, pool: PoolObject, dip: DipRecord): boolean =>
   healthCheckPort(sources.objects, pool, dip) !== null;
 
-/** The probe of a member; empty: it has none. */
+/** Rows for the health check of a member; empty: it has none. */
 export function healthCheckRows(
   sources: ItemSources,
   shared: MemberRows,
@@ -69,8 +69,8 @@ function healthCheckPort(objects: VipMap, pool: PoolObject, dip: DipRecord): num
 }
 
 /**
- * Port for the probe of a member; null: it has no probe. A probe of "the port that the member serves on" needs a rule
- * with that port. Without one only a command can run, with port 0.
+ * Port of a member's health check: the check's own, else the member's, else the backend port of the first single-port
+ * rule. Without any, a command check gets port 0, and other checks get null: they do not run.
  */
 export function healthCheckPortOf(probe: HealthCheck, memberPort: number, rules: PoolRules): number | null {
   const first = rules.find(({ rule }) => rule.backendPort > 0 && !isRange(rule))?.rule;
@@ -114,7 +114,7 @@ function healthCheckRow(poolId: PoolId, probe: HealthCheck, port: number): Membe
   };
 }
 
-/** The fields that the protocol uses, without empty ones. A UDP probe has always had `send` in its item. */
+/** The fields that the protocol uses, without empty ones. The item of a UDP check always has `send`. */
 function settingsOf(probe: HealthCheck, featureLevel: number): HealthCheckSettings {
   const used = usedSettings(probe.protocol, featureLevel).filter((name) => (probe[name] ?? "") !== "");
   return {

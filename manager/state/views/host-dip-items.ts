@@ -58,7 +58,7 @@ export function hostDipItems(
     const members = bothVersions(pool).flatMap((spec) => memberOf(pool, spec, dip) ?? []);
     const hasNat = isBackend && bothVersions(pool).some((spec) => hasBackend(spec, dip));
     const hasPorts = members.length > 0 || (drain !== null && (!isCarried || drain.leftPort !== null));
-    if (!hasNat && !hasPorts) continue; // the pool means another backend with this address
+    if (!hasNat && !hasPorts) continue; // the member has another identity at this address
     // Hosts must know a member that will serve again before MUXes choose it.
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
     const ports = new Set(members.map(({ port }) => port));
@@ -110,7 +110,7 @@ export function hostDipItems(
   );
 }
 
-/** Security groups of the pools in which the backend is a member or drains. They guard all its ports. */
+/** Security groups of the pools in which the backend is a member or drains. They apply to all its ports. */
 function groupsOf({ objects, drains }: ItemSources, backend: DipRecord): ReadonlySet<string> {
   const groups = new Set<string>();
   for (const dip of withPortDips(backend))
@@ -123,7 +123,7 @@ function groupsOf({ objects, drains }: ItemSources, backend: DipRecord): Readonl
   return groups;
 }
 
-/** Null in a pool whose members share the flows. Inbound NAT leads to one member by name, and passes no gate. */
+/** Gate that blocks the member unless it is active; null without `singleActive`. Inbound NAT bypasses the gate. */
 function gateItem(sources: ItemSources, pool: PoolObject, dip: DipRecord): HostGateItem | null {
   const spec = specInUse(pool);
   const active = activeOf(sources, pool, spec);
@@ -243,7 +243,7 @@ function endpointRows(
     const keepsPort = rule.protocol === "all" || rule.floatingIp || isRange(rule);
     const { port } = rule;
     for (const protocol of protocols) {
-      if (protocol === 0) continue; // cannot happen: an all-port rule stands for both protocols here
+      if (protocol === 0) continue; // cannot happen: an all-port rule was expanded to TCP and UDP above
       rows.push({
         kind: "endpoint",
         vipId: vip.vipId,

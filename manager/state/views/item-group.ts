@@ -36,7 +36,7 @@ export class ItemGroup<Item> {
    */
   replace(items: GroupItems<Item>, sink: ItemSink<Item>): void {
     if ("unpack" in items && isEqual(items, this.#items)) {
-      this.#items = items; // may share more with other groups
+      this.#items = items; // equal, but the new copy may share more memory with other groups
       return;
     }
     const all = unpacked(items);

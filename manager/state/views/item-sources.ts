@@ -142,7 +142,7 @@ const FORMER_MUXES_MAX = 16;
 /**
  * Rows with the MUXes whose encapsulated packets hosts accept, the same for every host. A lost MUX may be the only one
  * that still runs, so from feature level 6 on it counts until it is drained or removed, or another has its address.
- * From level 9 on, a stopped MUX counts too, because it may return before a slow or absent agent hears of that.
+ * From level 9 on, a stopped MUX counts too, because it may return before a slow or absent agent gets the update.
  */
 export function hostMuxItems(muxes: MuxPool, featureLevel: number, placements: Placements): readonly HostItem[] {
   const isFree = (address?: IpAddress): boolean => address === undefined || muxes.liveAt(address) === null;
@@ -168,7 +168,7 @@ export function internalVipItems(objects: VipMap): readonly HostItem[] {
   return objects.internalVips().map(({ spec }) => ({ kind: "internal", prefix: hostPrefix(spec.address) }));
 }
 
-/** Pools in which it is a member, or a former member that drains. */
+/** Pools in which the DIP is a member, or a former member that drains. */
 export function poolsServed(
   { dipId, pools }: { readonly dipId: DipId; readonly pools: ReadonlySet<PoolId> },
   drains: DrainTable,

@@ -1,4 +1,4 @@
-/** Works off the sets in which `Projection` marks what has changed. */
+/** Iterates over the sets in which `Projection` marks what has changed. */
 import { byNumber } from "../order.js";
 
 /** Handles one id per step. */

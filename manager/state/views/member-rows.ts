@@ -56,7 +56,7 @@ interface Variant {
 
 /** Finds the rows that were created before for the same version of an object. */
 export class MemberRows {
-  /** Versions are never modified. Their rows are forgotten with them. */
+  /** Cache of rows by spec. Specs are immutable, so an entry never becomes stale. */
   readonly #byVersion = new WeakMap<VipSpec | BackendPoolSpec, Map<string, Variant[]>>();
 
   /**

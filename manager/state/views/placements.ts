@@ -1,4 +1,4 @@
-/** The placements of all VIPs. They are derived from the state, and computed again only when their inputs change. */
+/** Which MUXes announce each VIP, and where. Derived from the state, and recomputed only when the inputs change. */
 import type { VipId } from "../../../lib/core/brands.js";
 import { isEqual } from "../../../lib/core/equal.js";
 import { isOfAllRouted, type Placement } from "../../../lib/dataplane/placement.js";
@@ -10,7 +10,7 @@ import type { VipMap } from "../vip-map.js";
 
 export interface PlacedVip {
   readonly placement: Placement;
-  /** See `clientSubnets`. */
+  /** Subnets whose clients reach the VIP on-link at a MUX's secondary interface; see `clientSubnets`. */
   readonly subnets: readonly { readonly mux: string; readonly subnet: string }[];
 }
 
@@ -20,7 +20,7 @@ export class Placements {
   readonly #objects: VipMap;
   readonly #muxes: MuxPool;
   readonly #placed = new Map<VipId, PlacedVip>();
-  /** Pools with `announce`. */
+  /** AddressPools with `spec.announce`. */
   #pools: readonly AddressPool[] = [];
   /** All that placements depend on; null: no VIP can have one. */
   #inputs: unknown = null;
@@ -31,12 +31,12 @@ export class Placements {
     this.#muxes = muxes;
   }
 
-  /** Null: every MUX announces it as its settings say. */
+  /** Null: every MUX announces the VIP as its settings say. */
   of(id: VipId): PlacedVip | null {
     return this.#placed.get(id) ?? null;
   }
 
-  /** Call it after a change of MUXes or AddressPools. Returns true if all VIPs need `update`. */
+  /** Reads the MUXes and AddressPools again after a change. Returns true if all VIPs need `update`. */
   readInputs(): boolean {
     const hasUnsentRoutes = this.#muxes.all().some(({ networks }) => networks?.faults.some(isOfAllRouted));
     if (this.#placed.size > 0 || hasUnsentRoutes || this.#hadUnsentRoutes) this.revision++;
@@ -58,14 +58,14 @@ export class Placements {
     const placement = address && placementOf(address, this.#muxes.all(), poolWith(this.#pools, address)?.spec.announce);
     if (!address || !placement) return this.#placed.delete(id) && before.length > 0;
     const subnets = placement.places.flatMap((place) => {
-      const mux = this.#muxes.named(place.mux)!; // the places were made from these MUXes
+      const mux = this.#muxes.named(place.mux)!; // `placementOf` names only these MUXes
       return clientSubnets(address, place, mux).map((subnet) => ({ mux: mux.name, subnet }));
     });
     this.#placed.set(id, { placement, subnets });
     return !isEqual(before, subnets);
   }
 
-  /** Sorted subnets of a MUX's further interfaces that have VIPs. O(placed VIPs). */
+  /** Sorted subnets of a MUX's secondary interfaces that have VIPs. O(placed VIPs). */
   subnetsAt(name: string): readonly string[] {
     const all = new Set<string>();
     for (const { subnets } of this.#placed.values())

@@ -1,4 +1,4 @@
-/** Derives the row of a pool in the MUX view: the facts about its members, from which the rule decides who serves. */
+/** Derives the row of a pool in the MUX view: the facts from which `servingMembers` selects the members. */
 import { familyOf } from "../../../lib/core/address.js";
 import { ALL_ADDRESSES } from "../../../lib/core/prefix.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
@@ -72,7 +72,7 @@ export function dispatchOf({ featureLevel }: ItemSources, spec: BackendPoolSpec)
   return isUsed ? dispatch : undefined;
 }
 
-/** Result of the member's probe, if it is not passing. A member that no probe can reach does not wait for one. */
+/** Result of the member's health check, unless it passes. A member without a port to check is never pending. */
 export function verdictOn(sources: ItemSources, pool: PoolObject, dip: DipRecord): BadVerdict | undefined {
   const down = sources.health.get(pool.poolId, dip.dipId);
   if (down?.verdict !== "pending") return down === null ? undefined : (down.verdict ?? "failing");
@@ -103,7 +103,7 @@ function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec):
   const active = activeOf(sources, pool, spec);
   const members: MuxPoolMember[] = [];
   const records = memberDips(dips, pool, spec);
-  /** `dip` has a host. It stands for the member with the index `at`. */
+  /** Row of `dip`, which must have a host and belong to `spec.members[at]`. */
   const rowOf = (dip: DipRecord, at: number): MuxPoolMember => {
     const member = spec.members[at]!;
     const { weight, role, adminState } = member;
@@ -161,7 +161,7 @@ function factsOf(sources: ItemSources, pool: PoolObject, spec: BackendPoolSpec):
   };
 }
 
-/** True if this version of the pool wants the carrier DIP. Its `pools` follow both versions. */
+/** True if this version of the pool chooses the carrier DIP. `dip.pools` alone would cover both versions. */
 export const isChosen = (
   { hosts }: ItemSources,
   { poolId }: PoolObject,
@@ -181,11 +181,11 @@ function orderOf(
 }
 
 /**
- * The row below `LEVEL_OF.memberFacts`, which has only states. Snapshots contain tables that follow from it, so it
- * never changes. From `LEVEL_OF.lastResort` on, silence is ignored if it would leave no member for new flows.
+ * The row below `LEVEL_OF.memberFacts`, which has only states. Snapshots contain tables derived from it, so this
+ * logic must never change. From `LEVEL_OF.lastResort` on, silence is ignored if it would leave no member for new flows.
  */
 function withoutFacts({ featureLevel }: ItemSources, item: MuxPoolItem): MuxPoolItem {
-  // With `failOpen`, members that are down get flows when none is up. A silent host must not, so there it drains.
+  // With `failOpen`, members that are down get flows when none is up. Those of a silent host must not, so they drain.
   const isSilentDown = featureLevel >= LEVEL_OF.silentHosts && item.failOpen === undefined;
   const rowIf = (heedsSilence: boolean): MuxPoolItem => ({
     ...item,

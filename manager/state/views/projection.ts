@@ -91,7 +91,7 @@ export class Projection {
 
   setSite({ hashKey, muxKey }: SiteKeys): void {
     const site = { kind: "site" as const, hashKey: keyBytes(hashKey) };
-    // The keys of hosts derive from it.
+    // The hosts' FastPath keys, which are in the items of their DIPs, derive from `muxKey`.
     for (const { dipId } of this.#sources.dips.all()) this.memberChanged(dipId);
     this.#muxKey = keyBytes(muxKey);
     this.#fastpathKeys.clear();
@@ -154,7 +154,7 @@ export class Projection {
     }
   }
 
-  /** Updates the placements of the marked VIPs, in steps. It comes first, because members serve according to them. */
+  /** Updates the placements of the marked VIPs, in steps. Runs first: placements decide which members serve. */
   *placing(): Generator<void, void> {
     if (this.#muxesAreDirty) this.#flushMuxes();
     const { objects, placements, featureLevel } = this.#sources;

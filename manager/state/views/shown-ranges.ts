@@ -1,7 +1,7 @@
 /**
  * The SNAT ranges in the views of MUXes and hosts. They are read from the allocator, and not stored again.
  *
- * A range is in the MUX view while the VIP with its address is: from the VIP's first activation until its deletion is
+ * A range is in the MUX view as long as its VIP is: from the VIP's first activation until its deletion is
  * activated. It is in a host's view when it is in the MUX view and the host runs the DIP. Ownership does not depend on
  * either: if a VIP returns with the same address, its ranges return to the views.
  */

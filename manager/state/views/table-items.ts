@@ -19,9 +19,7 @@ import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { PoolObject, VipObject } from "../objects.js";
 
-/**
- * Sets that MUXes will use after the next activation, and those they use now. Agents must know both before MUXes do.
- */
+/** Member sets that MUXes use after the next activation, and now. Agents must know both before MUXes do. */
 export function servingSets(sources: ItemSources, pool: PoolObject): readonly MemberTable[] {
   const setOf = (spec: BackendPoolSpec): MemberTable => {
     const item = poolItem(sources, pool, spec);
@@ -70,7 +68,7 @@ export function tableItems(
   if (items.length === 0) return [];
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
-  // The flows of a member that is down in such a pool are reset, so no segment needs a way to it.
+  // The flows of a member that is down in such a pool are reset, so hosts need not forward segments to it.
   const skipsDown = sources.featureLevel >= LEVEL_OF.memberFacts && spec.tcpOnDown === "reset" && !isShared;
   const down = isShared || skipsDown ? downMembers(sources, pool) : null;
   const carriers = groupBy(
@@ -82,7 +80,7 @@ export function tableItems(
     const { locator } = dip;
     if (locator === null || (skipsDown && down?.has(dipId) === true)) continue;
     const limit = memberOf(pool, spec, dip)?.maxConnections || undefined;
-    // A carrier without a share gets a SYN only from a MUX with an older table. An absent limit would mean none.
+    // A carrier without a share gets a SYN only from a MUX with an older table. It gets 1: absent means unlimited.
     const maxConnections =
       limit && dip.member ? connectionShares(carriers.get(dip.member.dipId) ?? [], limit).get(dipId) || 1 : limit;
     items.push({
@@ -112,7 +110,7 @@ function sharesLocator(
   });
 }
 
-/** Members whose flows of datagrams the MUXes move to others. */
+/** Members that are down and do not serve. MUXes move their UDP flows to other members. */
 function downMembers(sources: ItemSources, pool: PoolObject): ReadonlySet<DipId> {
   const item = poolItem(sources, pool, specInUse(pool));
   const serving = new Set(servingMembers(item));

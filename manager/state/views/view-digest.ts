@@ -2,8 +2,8 @@
  * Digest of a view, updated from its changes, but only while it is requested: hashing a port range costs more than
  * granting it, and a replica that serves no MUX is never asked for the digest.
  *
- * The digest is an XOR, so adding and removing an item are the same step. Steps may wait in any order, and two steps
- * with the same item cancel out. For a pool that changed ten times only the first and the last version are hashed.
+ * The digest is an XOR, so adding and removing an item are the same *step*. Steps are queued, in any order, and two
+ * steps with the same item cancel out. Of a pool that changed ten times, only the first and last version are hashed.
  *
  *     known --too many steps without a request--> stale --a pass begins--> counting --it ends--> known
  *
@@ -13,9 +13,9 @@ import { type Digest, EMPTY_DIGEST, digestOf, digestOfRange, xorDigests } from "
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 
-/** Number of waiting steps that are hashed together: about 2 ms of work. */
+/** Number of queued steps that are hashed together: about 2 ms of work. */
 const WAITING_MAX = 4_096;
-/** Number of times that waiting steps are hashed without a request for the digest: a minute at 4,000 grants/s. */
+/** Number of times that queued steps are hashed without a request for the digest: a minute at 4,000 grants/s. */
 const UNREQUESTED_MAX = 64;
 
 export class ViewDigest<Item extends MuxItem | HostItem> {
@@ -24,7 +24,7 @@ export class ViewDigest<Item extends MuxItem | HostItem> {
   #unrequested = 0;
   /** True when steps were dropped and the digest must be computed from all items. */
   #isStale = false;
-  /** Pass that will complete `digest`, which has only the later steps; null: none. */
+  /** Token of the running pass; null: none. Until the pass ends, `#digest` covers only the steps since its start. */
   #count: object | null = null;
   readonly #keyOf: (item: Item) => string;
 
