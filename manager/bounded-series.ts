@@ -1,7 +1,7 @@
 /**
- * [pure] Counters by set of labels, with a bound on the number of sets. A set keeps its place while it exists, so that
- * its series go on. If there is no room, the busiest new sets take the places of those without a packet for an hour.
- * The traffic of all others goes to one set whose labels are empty, so that sums stay right.
+ * [pure] Counters by set of labels, with a bound on the number of sets. A set stays in the table while it exists, so
+ * that its series continue. In a full table, the busiest new sets evict sets that had no packet for an hour. The
+ * traffic of all others goes to one set whose labels are empty, so that sums stay right.
  */
 import { addCounts, type Counts, noCounts } from "../lib/dataplane/traffic-counts.js";
 
@@ -12,9 +12,9 @@ export interface Series<Facts> {
   readonly labels: Readonly<Record<string, string>>;
   /** Number of open flows; null: unknown. */
   readonly open: number | null;
-  /** In a reading, the increase since the last one. Otherwise the sum of all increases. */
+  /** Counters: in a reading, the increase since the previous reading; in a stored series, the total. */
   readonly counts: Counts;
-  /** Further values of the newest reading. Null for the set of all others. */
+  /** Other values from the newest reading. Null in the overflow series, which sums the sets that did not fit. */
   readonly facts: Facts | null;
 }
 
@@ -39,12 +39,12 @@ export class BoundedSeries<Facts> {
     return [...this.#kept.values(), ...(this.#others === null ? [] : [this.#others])];
   }
 
-  /** Takes a reading of all sets that exist. Missing ones are forgotten. */
+  /** Adds the readings, one for each label set that exists. Sets without a reading are deleted. */
   update(readings: Iterable<Series<Facts>>, nowMs: number): void {
     Array.from(this.updating(readings, nowMs));
   }
 
-  /** The same in steps. */
+  /** Like `update`, but yields after every `READINGS_PER_STEP` readings. */
   *updating(readings: Iterable<Series<Facts>>, nowMs: number): Generator<void, void> {
     let count = 0;
     const kept = new Map<string, Kept<Facts>>();

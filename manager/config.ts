@@ -9,9 +9,9 @@ import { MUX_TIMINGS, type MuxTimings } from "./stages/mux-pool-management.js";
 
 export interface ManagerConfig {
   readonly nodeId: NodeId;
-  /** 32 hex digits, the same on all replicas. Created once, when the site is set up. */
+  /** Cluster id of 32 hex digits, the same on all replicas. Created once, when the site is set up. */
   readonly clusterId: string;
-  /** 1 at first. A restore from a snapshot file raises it. */
+  /** Cluster epoch: 1 in a new cluster. Each restore from a snapshot file raises it. */
   readonly clusterEpoch: number;
   /** Folder on a local disk for log, hard state and snapshots. */
   readonly dataFolder: string;
@@ -23,7 +23,7 @@ export interface ManagerConfig {
    * True formats the empty data folder of a replica that joins a running cluster with a node id that was never used.
    */
   readonly join: boolean;
-  /** True says that the data folder lacks nothing, also if it is a copy. */
+  /** True: the operator confirms that the data folder is up to date, even if it is a copy. */
   readonly trustDataFolder: boolean;
   /**
    * Founders of the cluster, including this replica; later members are in the log. For a replica that joins: itself,

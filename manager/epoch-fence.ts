@@ -3,8 +3,8 @@
  * site never gets (decision 170).
  *
  * (F1) Only the state of another Manager proves a newer epoch. A setting does not: it may be a typing error.
- * (F2) The proof is kept in the data folder, so that it also holds while that Manager cannot be reached.
- * (F3) The word of a MUX or host ends the process unless half of the other Managers contradict it, and is not kept.
+ * (F2) The proof is kept in the data folder, so that it also applies while that Manager cannot be reached.
+ * (F3) A report by a MUX or host ends the process unless half of the other Managers contradict it. It is not stored.
  */
 import { AnantaError } from "../lib/core/errors.js";
 import { operator } from "./api/methods.js";
@@ -13,7 +13,7 @@ import type { ReplicaView } from "./replica-view.js";
 import type { SiteCa } from "./servers/site-ca.js";
 import { SUPERSEDED_FILE } from "./stopped-replica.js";
 
-/** Time limits in ms for the other Managers. A dead one delays the start by the first. */
+/** Timeouts in ms for querying the other Managers' epochs: during the start, which waits for it, and later. */
 const START_MS = 1_000;
 const ASK_MS = 3_000;
 
@@ -28,7 +28,7 @@ export class EpochFence {
   readonly #replica: Replica;
   readonly #outside: Outside;
   #state: "stopped" | "watching" | "asking" = "stopped";
-  /** (F3) Process that has reported a newer epoch since the last answers. */
+  /** (F3) Name of the MUX or host that has reported a newer epoch since the last query of the other Managers. */
   #witness: string | null = null;
 
   constructor(replica: Replica, outside: Outside) {
@@ -43,7 +43,7 @@ export class EpochFence {
       throw this.#error(`${config.dataFolder}/${SUPERSEDED_FILE}`);
   }
 
-  /** The Manager of a joined server asks before it serves, because it is often the only voter. */
+  /** On a joined server, queries the other Managers' epochs before serving: this one is often the only voter. */
   async start(): Promise<void> {
     this.#state = "watching";
     const error = this.#outside.ca?.epochAt === undefined ? null : await this.#ask(START_MS);
@@ -54,7 +54,7 @@ export class EpochFence {
     this.#state = "stopped";
   }
 
-  /** Call it when another replica refuses this one, or with the name of a process that has seen a newer epoch. */
+  /** Queries the other Managers' epochs, after a replica refused this one or `witness` reported a newer epoch. */
   suspect(witness?: string): void {
     this.#witness ??= witness ?? null;
     if (this.#state !== "watching") return;

@@ -13,17 +13,17 @@ export interface Leader {
   readonly openMax: { readonly snat: number; readonly others: number };
   /** Calls `submission.reply` exactly once. Refuses with NOT_LEADER, or LEADERSHIP_LOST if the outcome is unknown. */
   submit(submission: Submission): void;
-  /** Reports what a MUX with a stream to this replica has in force. */
+  /** Reports the log index in force at a MUX that has a stream to this replica. */
   muxReported(report: MuxReport): void;
-  /** Reports what a host with a stream to this replica has in force. */
+  /** Reports the log index in force at a host that has a stream to this replica. */
   hostReported(host: HostId, index: LogIndex): void;
-  /** Not stored: a MUX that is still overloaded repeats its report within 500 ms. */
+  /** Reports a MUX's overload. A lost report is not retried: an overloaded MUX sends the next within 500 ms. */
   overloadReported(report: OverloadReport): void;
-  /** Not stored: MUXes report on hosts every second. */
+  /** Reports the results of a MUX's host probes. A lost report is not retried: MUXes send one every second. */
   hostsReported(report: HostsReport): void;
   /** Reports that a host has answered a request of the leader. */
   hostAnswered(host: HostId): void;
-  /** Number of the newest renewal that the leader has counted for this process of a MUX; 0: none known. */
+  /** Number of the newest lease renewal that the leader has received from this MUX process; 0: none known. */
   confirmedRenewal(name: string, bootId: string): number;
   /** Time in ms since the leader was elected, or since its event loop last stalled; 0: unknown. */
   leadingMs(): number;

@@ -8,7 +8,7 @@ import type { RaftNodeConfig } from "./raft/index.js";
 /** Number of different offsets between snapshots, so that five replicas write theirs one after the other. */
 const SNAPSHOT_TURNS = 5;
 
-/** Returns the addresses of this replica. Throws INVALID_ARGUMENT if its place in the cluster is not clear. */
+/** Returns this replica's addresses. Throws INVALID_ARGUMENT if node id, epoch, `join` or `bootstrap` is wrong. */
 export function ownAddresses(config: ManagerConfig): ReplicaAddresses {
   const invalid = (message: string): AnantaError => new AnantaError("INVALID_ARGUMENT", message);
   const addresses = config.replicas.find(({ nodeId }) => nodeId === config.nodeId);

@@ -24,7 +24,7 @@ export interface ReplicaView {
   readonly ticker: SharedTicker;
   /** Random id of the process, 32 hex digits. */
   readonly bootId: string;
-  /** Committed start number; 0: not yet known. */
+  /** Number that the log has assigned to this start of the replica; 0: not yet known. */
   incarnation(): number;
   readonly state: StateMachine;
   readonly effects: EffectLog;
@@ -36,7 +36,7 @@ export interface ReplicaView {
   /** History of changes by operators; null: it could not be opened. */
   changes(): ChangeHistory | null;
   raft(): RaftNode;
-  /** True if the host is silent, or, as only the leader knows, serves without its agent. */
+  /** True if the host is silent, or if its kernel forwards without an agent (detected only on the leader). */
   lacksAgent(hostName: string): boolean;
   /** Members in this replica's log, with their addresses. */
   members(): readonly ReplicaMember[];
@@ -56,7 +56,7 @@ export interface ReplicaView {
   whenCaughtUp(deadlineMs: number): Promise<void>;
   /** Index of the newest entry applied here, including entries that the state machine does not get. */
   appliedIndex(): LogIndex;
-  /** Reports that this process has seen a newer cluster epoch. The replica may then end. */
+  /** Reports that the named MUX or host has seen a newer cluster epoch. This replica may then stop (epoch-fence.ts). */
   newerEpochAt(name: string): void;
   /** Time in ms since a quorum of Managers last was known to work; at most 2^31 - 1. */
   quorumAgeMs(): number;

@@ -10,7 +10,7 @@ export async function restoreFromFile(options: Omit<RestoreOptions, "leastIndex"
   const { disk, folder, owner, file } = options;
   await restoreDataFolder({
     ...options,
-    // At a lower level an older build may restore another replica, and would keep the file's index.
+    // Below this feature level, another replica may be restored by an older build, which keeps the file's index.
     leastIndex: (await levelOf(file)) >= LEVEL_OF.risingNumbers ? firstNumberOf(owner.clusterEpoch) : 0,
     prepare: async () => {
       if (file.history !== null) await restoreHistories(disk, folder, file.history());

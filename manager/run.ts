@@ -40,7 +40,7 @@ function build(): string {
   }
 }
 
-/** Opens the authority in the folder of a joined server, and keeps the server's own certificates valid with it. */
+/** Opens the CA in the folder of a joined server, and keeps the server's own certificates valid with it. */
 async function openCa(env: NodeEnv, folder: string | undefined): Promise<SiteCa | undefined> {
   if (folder === undefined || env.tls === null) return undefined;
   const { store } = env.tls;

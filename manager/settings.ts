@@ -32,7 +32,7 @@ export const managerSettings = z.object({
   clusterEpoch: z.number().int().min(1).max(CLUSTER_EPOCH_MAX).default(1),
   dataFolder: folderPath,
   bootstrap: z.boolean().default(false),
-  /** Absent: the newest level of this build. */
+  /** Feature level of a new cluster; absent: the newest level of this build. */
   initialFeatureLevel: derived(z.number().int().min(FEATURE_LEVEL_FIRST).max(FEATURE_LEVEL_MAX), "the newest"),
   join: z.boolean().default(false),
   trustDataFolder: z.boolean().default(false),
@@ -62,7 +62,7 @@ export const managerSettings = z.object({
   snatRequestsPerSecond: z.number().int().min(0).max(1_000_000).default(REQUEST_RATES.dip.perSecond),
   snatRequestBurst: z.number().int().min(1).max(10_000_000).default(REQUEST_RATES.dip.burst),
   tenantSnatRequestsPerSecond: z.number().int().min(0).max(1_000_000).default(REQUEST_RATES.tenant.perSecond),
-  /** Absent: the number of requests in two seconds at the configured rate. */
+  /** Burst of a tenant's SNAT requests; absent: the number of requests in two seconds at the configured rate. */
   tenantSnatRequestBurst: derived(z.number().int().min(1).max(10_000_000), "the requests of 2 s"),
   ...tlsSettings,
   insecure: z.boolean().default(false),

@@ -1,4 +1,4 @@
-/** Reads the log of a stopped replica for operators. The fields of commands stay out, because some are keys. */
+/** Reads the log of a stopped replica for operators. Fields of commands are omitted: some are secret keys. */
 import type { Env } from "../lib/runtime/env.js";
 import type { ManagerConfig } from "./config.js";
 import { readLog } from "./raft/index.js";
@@ -31,7 +31,7 @@ export interface StoredLog {
   readonly entries: readonly LoggedEntry[];
 }
 
-/** Opening a store writes files, so give it a copy. Rejects with NOT_FOUND, WRONG_CLUSTER and STORAGE_DAMAGED. */
+/** Pass a copy of the folder: opening writes files. Rejects with NOT_FOUND, WRONG_CLUSTER or STORAGE_DAMAGED. */
 export async function readStoredLog({ disk, clock }: Pick<Env, "disk" | "clock">, config: ManagerConfig) {
   const { clusterId, clusterEpoch, nodeId, dataFolder: folder } = config;
   const log = await readLog({ disk, clock, folder, owner: { clusterId, clusterEpoch, nodeId } });

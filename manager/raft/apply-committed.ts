@@ -3,7 +3,7 @@ import type { RaftCore } from "./core/raft.js";
 import type { Entry } from "./core/types.js";
 import type { ReplicatedStateMachine } from "./raft-node.js";
 
-/** Applies `entries`. Calls `resume` when the state machine has room again after it was full. */
+/** Applies `committed`. If the state machine needs more turns, calls `resume` when it accepts entries again. */
 export function applyCommitted(
   core: RaftCore,
   stateMachine: ReplicatedStateMachine,

@@ -1,4 +1,4 @@
-/** Creates a core from the node's settings in ms, which it needs in ticks and bytes, and from the stored state. */
+/** Creates the Raft core from the stored state and the node's settings, which it converts from ms to ticks. */
 import type { Env, Log } from "../../lib/runtime/env.js";
 import { simpleMembership } from "./core/membership.js";
 import { RaftCore } from "./core/raft.js";
@@ -29,13 +29,13 @@ const UNREACHABLE_DELAY_MAX_MS = 50;
  */
 const STORAGE_STALL_MS = 1_000;
 /**
- * Fraction of a promise by which a lease is shortened. It covers clocks whose speed differs by a
- * tenth each, and two ticks of rounding.
+ * Fraction of the followers' no-vote period (`PROMISE_TICKS`) by which a read lease is shortened. It covers clocks
+ * whose speed is off by a tenth each; `LEASE_ROUNDING_TICKS` covers rounding.
  */
 const LEASE_MARGIN_SHARE = 0.2;
 const LEASE_ROUNDING_TICKS = 2;
 
-/** Logs why the replica may not vote. */
+/** Creates the core from the opened storage. Logs a warning if the replica's vote is restricted. */
 export function createCore(config: RaftNodeConfig, opened: OpenedStorage, env: Env, log: Log): RaftCore {
   const { voting, hardState, entries, commitIndex } = opened;
   if (voting.kind !== "full") log.warn("this replica does not vote", { until: voting.kind, reason: voting.reason });

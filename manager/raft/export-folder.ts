@@ -9,7 +9,7 @@ import { exportedSnapshot, readSnapshotChunks } from "./snapshots.js";
 import { LevelStorage, type LevelStorageOptions } from "./storage/level-storage.js";
 
 export interface ExportOptions extends Pick<LevelStorageOptions, "disk" | "clock" | "folder" | "owner"> {
-  /** Members while neither snapshot nor log names any. */
+  /** Initial members, used if neither the snapshot nor the log has a membership. */
   readonly founders: readonly Omit<Member, "folder">[];
   readonly stateMachine: ReplicatedStateMachine;
 }

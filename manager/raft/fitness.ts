@@ -1,6 +1,6 @@
 /**
- * Replaces a leader whose heartbeats pass while its work does not: its entries are not committed, or followers cannot
- * pass requests to it. A lost large packet or a closed port is enough for that (decision 226).
+ * Replaces a leader whose heartbeats are answered although it cannot serve: its entries are not committed, or followers
+ * cannot pass requests to it. A lost large packet or a closed port is enough for that (decision 226).
  *
  *     stall or complaint -> the leader fails a trial -> a voter passes one -> the leader fails again -> it yields
  *
@@ -8,13 +8,12 @@
  * calls the replica's API. The trial is passed when a quorum has found no obstacle.
  *
  * (F1) Leadership moves only to a replica that has passed trials before and after one that the leader has failed. A
- *      fault that all share causes no election, also when it ends.
+ *      fault that affects all replicas causes no election, not even when it ends.
  * (F2) A replica repeats a failed trial until it passes one. Meanwhile `problem` names the cause.
- * (F3) If a probe passes to a peer that entries do not reach, the fault lies in old connections. Both ends replace
- *      them.
- * (F4) A voter of release 0.4.0 takes no probe. It never stands in a successor's way. It counts for a leader whose
- *      entries are committed, and whose API no other voter misses.
- * (F5) Slow is not broken. A trial gets more time if its replica is starved, or if another voter's has just been slow.
+ * (F3) If a probe reaches a peer but entries do not, the existing connections are at fault. Both ends reconnect.
+ * (F4) A voter of release 0.4.0 does not support probes. In a successor's trial it counts as a success. In the leader's
+ *      it does only if entries are being committed and no other voter fails to reach the leader's API.
+ * (F5) A trial gets more time if its replica is short of CPU, or if another voter's trial has just been slow.
  */
 import type { NodeId } from "../../lib/core/brands.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -34,15 +33,15 @@ import type { FitnessMessage, Obstacle, Probe, RaftTransport } from "./transport
 const TROUBLE_MS = 2_000;
 /** Range of a trial's time limit in ms. A name server may take 5 s. */
 const TRIAL_MS = { min: 2_000, max: 20_000 };
-/** (F5) A trial may take these multiples of a rival's, and of the delay that a starved replica expects. */
+/** (F5) Factors for a trial's timeout: of another voter's trial duration, and of the delay expected from CPU load. */
 const PATIENCE = { rival: 4, starved: 2 };
 /** Share of a trial's time which a voter has for its call of the API. */
 const API_SHARE = 0.75;
-/** (F3) Connections are replaced again when the stall has grown by this factor. Each time loses what is under way. */
+/** (F3) Reconnects again when the stall has grown by this factor. Each reconnection loses the messages in flight. */
 const REDIAL_FACTOR = 4;
 /** Shortest interval in ms between two trials, two complaints, and two requests for trials. */
 const REPEAT_MS = 1_000;
-/** Time in ms for which a complaint counts. A link that loses large packets works for moments. */
+/** Time in ms for which a follower's complaint stays valid. A link that loses large packets fails intermittently. */
 const COMPLAINT_MS = 5_000;
 /** Number of failed trials in a row after which a replica says that it cannot lead. One may fail by chance. */
 const FAILURES = 2;
@@ -50,8 +49,8 @@ const FAILURES = 2;
 const PROBE_BYTES = { min: 16 * 1024, max: 2 * 1024 * 1024 };
 
 /**
- * Why a trial runs; it gives way to one with a later purpose. "recheck": only to see whether a problem is over.
- * "comparison": a troubled leader knows of a voter that has passed.
+ * Purposes of a trial; a later one in the list preempts an earlier one. "recheck": test whether a problem is over.
+ * "comparison": a leader with a stall or complaint tests itself after another voter has passed a trial.
  */
 const PURPOSES = ["recheck", "diagnosis", "comparison"] as const;
 type Purpose = (typeof PURPOSES)[number];
@@ -61,7 +60,7 @@ export interface FitnessOptions {
   readonly log: Log;
   readonly tickMs: number;
   readonly transport: Pick<RaftTransport, "featureLevels" | "probe" | "redialBulk" | "sendTransfer">;
-  /** Absent: the replicated service has no links of its own. */
+  /** Checks of the API connections between replicas; absent: the replicated service has none. */
   readonly links: ServiceLinks | undefined;
 }
 
@@ -74,9 +73,9 @@ export class Fitness {
   #failures = 0;
   #causes = "";
   #trial: { readonly purpose: Purpose } | null = null;
-  /** True if a comparison has failed, and no trial has passed since. */
+  /** True if this replica has failed a trial just after another voter passed one, and has passed none since. */
   #hasLost = false;
-  /** The last trial that another voter has passed at this replica's request. */
+  /** Time at which another voter last reported a passed trial, and the timeout that it set for this leader's. */
   #rival = { atMs: -Infinity, patienceMs: 0 };
   #nextTrialMs = -Infinity;
   #nextMessageMs = -Infinity;
@@ -96,7 +95,7 @@ export class Fitness {
     return this.#failures >= FAILURES ? this.#causes : null;
   }
 
-  /** Takes the next step. Call it whenever time has passed. */
+  /** Starts a trial, requests trials or complains to the leader, as needed. Call it whenever time has passed. */
   consider({ state: s }: RaftCore): void {
     const { clock, links } = this.#options;
     const isTroubled = this.#isTroubled(s);
@@ -129,7 +128,10 @@ export class Fitness {
     return null;
   }
 
-  /** (F1) Two successors at once would split the vote. While entries pass, the successor first gets all of them. */
+  /**
+   * (F1) Transfers leadership, to one successor at a time so that votes do not split. Unless replication is stalled,
+   * the successor first receives all entries.
+   */
   #yieldTo(successor: NodeId, core: RaftCore): void {
     const nowMs = this.#options.clock.nowMs();
     if (!this.#hasLost || !this.#isTroubled(core.state) || nowMs - this.#yieldedAtMs < REPEAT_MS) return;
@@ -174,7 +176,7 @@ export class Fitness {
     return this.#options.clock.nowMs() - atMs < COMPLAINT_MS + patienceMs ? "comparison" : "diagnosis";
   }
 
-  /** (F5) Returns the time limit of a trial in ms. A leader that alone is starved gets no more time than its rival. */
+  /** (F5) Returns a trial's timeout in ms. In a comparison the other voter sets it, whatever the leader's CPU load. */
   #deadlineOf(s: Readonly<State>, purpose: Purpose): number {
     const wantedMs = { recheck: Infinity, diagnosis: this.#starvedMs(s), comparison: this.#rival.patienceMs }[purpose];
     return Math.min(TRIAL_MS.max, Math.max(TRIAL_MS.min, wantedMs));
@@ -204,7 +206,7 @@ export class Fitness {
       if (causes === "" && askedBytes > 0 && this.#askedBytes(s) > 0) {
         this.#asked = null;
         const patienceMs = Math.max(PATIENCE.rival * (clock.nowMs() - beganMs), this.#starvedMs(s));
-        this.#send(s, [s.leader!], "passed", Math.ceil(patienceMs)); // it has asked
+        this.#send(s, [s.leader!], "passed", Math.ceil(patienceMs)); // the leader requested the trial
       }
       if (this.problem !== null && before === null) log.warn("this replica cannot lead", { reason: this.problem });
       if (this.problem === null && before !== null) log.info("this replica could lead again");
@@ -247,11 +249,11 @@ export class Fitness {
   }
 }
 
-/** A disk that is always slow counts, too: another leader would wait for it as well. */
+/** True if the current write exceeds the stall limit, even on an always slow disk: any leader would wait for it. */
 const writeIsLate = (s: Readonly<State>): boolean =>
   s.persisting !== null && s.activeTick - s.persistingSince >= s.config.storageStallTicks;
 
-/** Size for probes: that of the first append that is not committed. */
+/** Returns the probe size in bytes: that of the first uncommitted append, clamped to `PROBE_BYTES`. */
 function waitingBytes({ log, config }: Readonly<State>): number {
   const entries = log.slice(log.commitIndex + 1, log.lastIndex, config.appendBytesMax);
   const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);

@@ -4,8 +4,8 @@
  *
  * (U1) Members that an uncommitted membership removes stay connected: the leader may be one of them and waits for
  * acknowledgements.
- * (U2) An address in the settings wins over that in the log. The log cannot change while a majority is elsewhere.
- * (U3) With `joinedWith`, the address in a member's hello wins over both, and the leader writes it into the log. The
+ * (U2) An address in the settings overrides that in the log, which cannot be updated after a majority has moved.
+ * (U3) With `joinedWith`, the address in a member's hello overrides both, and the leader writes it into the log. The
  * member's API moves to the same host (decision 171).
  */
 import type { LogIndex, NodeId } from "../../lib/core/brands.js";
@@ -16,7 +16,7 @@ import type { RaftTransport } from "./transport/transport.js";
 
 type Addresses = Pick<RaftNodeConfig, "id" | "voters" | "services" | "address" | "service" | "joinedWith">;
 
-/** Undefined for an address that only says where to listen. */
+/** Returns the address, or undefined for a wildcard address (0.0.0.0 or [::]). */
 const reachable = (address: string | undefined): string | undefined =>
   /^(0\.0\.0\.0|\[::\]):/.test(address ?? "") ? undefined : address;
 
@@ -28,7 +28,7 @@ export class MemberDirectory {
   readonly #transport: Pick<RaftTransport, "setMembers">;
   /** Raft addresses of the members, and of members whose removal is not yet committed. */
   readonly #addresses = new Map<NodeId, string>();
-  /** (U3) Raft addresses from the hellos of peers, and from the log at the last look. */
+  /** (U3) Raft addresses from the hellos of peers, and from the log at the last `updateTransport`. */
   readonly #heard = new Map<NodeId, string>();
   #logged = new Map<NodeId, string>();
   /** Data folders that peers have reported. */
@@ -41,7 +41,7 @@ export class MemberDirectory {
     this.#config = config;
   }
 
-  /** (U2) Members with the addresses at which they are reached. The same list gives the same list. */
+  /** (U2) Returns the members with their effective addresses. The result is cached for the same array. */
   located(members: readonly RaftMember[]): readonly RaftMember[] {
     if (this.#located?.of !== members)
       this.#located = { of: members, members: members.map((one) => this.#locate(one)) };
@@ -63,7 +63,7 @@ export class MemberDirectory {
     return { ...member, address: heard, service: hostOf(heard) + known.service.slice(hostOf(known.service).length) };
   }
 
-  /** (U3) */
+  /** (U3) Records the Raft address from a peer's hello, and updates the transport if it is new. */
   heardAt(peer: NodeId, address: string, core: RaftCore): void {
     if (this.#config.joinedWith === undefined || !reachable(address) || this.#heard.get(peer) === address) return;
     this.#heard.set(peer, address);
@@ -71,7 +71,7 @@ export class MemberDirectory {
     this.updateTransport(core);
   }
 
-  /** The log may tell of a move before the member's own hello does. The leader's hello always comes first. */
+  /** Drops a hello's address when the log has a newer one. Not the leader's: its hello always precedes its entries. */
   #forgetOvertaken({ membership, leader }: RaftCore["state"]): void {
     for (const { id, address } of membership.members)
       if (id !== leader && (this.#logged.get(id) ?? address) !== address && this.#heard.delete(id))
@@ -107,14 +107,14 @@ export class MemberDirectory {
     this.updateTransport(core);
   }
 
-  /** Lets a leader write into the log what members have reported. */
+  /** On the leader, writes the data folders and new addresses that members have reported into the log. */
   record(core: RaftCore): void {
     if (core.state.role.kind !== "leader") return;
     if (core.state.membership.learners.length > 0) this.#recordFolders(core);
     if (this.#config.joinedWith !== undefined) this.#recordMoves(core);
   }
 
-  /** (U3) */
+  /** (U3) Writes members' changed addresses into the log. */
   #recordMoves(core: RaftCore): void {
     for (const member of core.state.membership.members) {
       const address = member.id === this.#config.id ? this.#addresses.get(member.id) : this.#heard.get(member.id);

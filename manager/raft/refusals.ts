@@ -55,7 +55,7 @@ export function transferError(
   }
 }
 
-/** Reason why the vote of a replica counts only if all voters agree. */
+/** Message for a replica with a copied data folder. Its vote counts only in a unanimous election (election.ts, E7). */
 export const COPY_DOUBT =
   "its data folder is a copy and may be old: start all replicas, or set trustDataFolder if it lacks nothing";
 

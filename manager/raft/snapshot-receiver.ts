@@ -62,12 +62,12 @@ export class SnapshotReceiver {
     this.#options = options;
   }
 
-  /** Continues a transfer that an earlier process began and storage has found. */
+  /** Resumes a transfer that an earlier process began, from the chunks found in storage. */
   resume({ snapshot, next }: ReceivingSnapshot): void {
     this.#receiving = begun(snapshot, next);
   }
 
-  /** Handles an offer. It is judged again after each wait, because other messages arrive meanwhile. */
+  /** Handles an offer. It is checked again after each wait, because other messages arrive meanwhile. */
   offered(offer: SnapshotOffer, stateNow: () => LogState, free: number | null = null): void {
     const { storage, log, failed } = this.#options;
     const state = stateNow();

@@ -22,9 +22,9 @@ export class StorageReserve {
   }
 
   /**
-   * True if a proposal must be refused for lack of space. A leader first offers its place to a replica that may have
-   * more, once each time the reserve is reached, so that the leadership does not go round if all disks are full. The
-   * core then refuses the proposal itself, as on a follower, and the caller repeats it at the next leader.
+   * True if a proposal must be refused for lack of space. A leader first tries a leadership transfer, once each time
+   * the reserve is reached, so that leadership does not circulate if all disks are full. During the transfer the core
+   * refuses the proposal itself, and the caller retries at the next leader.
    */
   refuses(core: RaftCore): boolean {
     const { role } = core.state;

@@ -25,7 +25,7 @@ export class Timings {
     this.#open.set(to, { term: message.term, round: message.round, sentAtMs: this.#clock.nowMs() });
   }
 
-  /** An answer to a later round means that the measured heartbeat was lost. */
+  /** Reports a heartbeat's round trip. An answer to a later round means that the measured heartbeat was lost. */
   received(message: PeerMessage): void {
     if (message.kind !== "heartbeat-response") return;
     const open = this.#open.get(message.from);

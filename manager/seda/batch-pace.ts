@@ -13,9 +13,7 @@ const TARGET_MS = 25;
 const SIZE_MIN = 128;
 /** Fraction by which the limit grows after a full batch that completed in time. */
 const GROWTH = 1 / 8;
-/**
- * Lower bound of one reduction, so that a single slow batch, for example because of the disk, at most halves the limit.
- */
+/** Smallest factor of one reduction, so that a single slow batch at most halves the limit. */
 const CUT_MAX = 1 / 2;
 
 export class BatchPace {

@@ -18,7 +18,7 @@ export class FairQueue<T> {
   #waitingLanes: Lane<T>[] = [];
   #firstLane = 0;
   #length = 0;
-  /** Lanes of paused keys; null while the lane still has its place in the rotation. */
+  /** Lanes (per-key queues) of paused keys; null while the lane is still in the round robin. */
   readonly #paused = new Map<string, Lane<T> | null>();
 
   readonly #dropOldest: boolean;
@@ -108,7 +108,7 @@ export class FairQueue<T> {
     return this.#nextLane() !== undefined;
   }
 
-  /** Keeps the items of this key, also new ones, until `resume`. */
+  /** Makes `poll` skip the items of this key, also new ones, until `resume`. */
   pause(key: string): void {
     if (!this.#paused.has(key)) this.#paused.set(key, null);
   }
@@ -119,7 +119,7 @@ export class FairQueue<T> {
     if (lane) this.#waitingLanes.push(lane);
   }
 
-  /** Next lane whose key is not paused. Takes those of paused keys out of the rotation. */
+  /** Returns the next lane whose key is not paused, and removes paused lanes from the round robin. */
   #nextLane(): Lane<T> | undefined {
     for (;;) {
       const lane = this.#waitingLanes[this.#firstLane];
@@ -148,7 +148,7 @@ export class FairQueue<T> {
       lane.items.splice(0, lane.head);
       lane.head = 0;
     }
-    // Without a minimum: a used slot keeps the handled events of its lane alive, which may be large requests.
+    // No minimum size here: a used slot keeps its lane's handled events, which may be large, from being freed.
     if (this.#firstLane * 2 > this.#waitingLanes.length) {
       this.#waitingLanes = this.#waitingLanes.slice(this.#firstLane);
       this.#firstLane = 0;

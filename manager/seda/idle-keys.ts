@@ -1,6 +1,6 @@
 /**
- * [pure] Remembers which keys had no backlog when they were last served. While there is such a key, those with a
- * backlog leave it some processor time (stage.ts, 6).
+ * [pure] Tracks which keys (tenants) had no backlog when they were last served. While there is one, keys with a backlog
+ * pause between batches to leave it processor time (stage.ts, 6).
  */
 
 /** Time in ms for which a key counts after it was served. Host Agents under load request ports about once a second. */
@@ -12,11 +12,11 @@ interface Served {
 }
 
 export class IdleKeys {
-  /** The two keys without a backlog that were served last. One of them differs from any given key. */
+  /** The last two distinct keys served without a backlog. Two suffice to find one other than a given key. */
   #newest: Served | null = null;
   #second: Served | null = null;
 
-  /** Call it when all waiting events of the key were taken. */
+  /** Records that the key's last waiting event was dequeued. */
   emptied(key: string, nowMs: number): void {
     if (this.#newest !== null && this.#newest.key !== key) this.#second = this.#newest;
     this.#newest = { key, atMs: nowMs };

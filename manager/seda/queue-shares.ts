@@ -3,10 +3,10 @@
  *
  * A caller that gets no answer in time repeats the request at another replica. A long queue therefore creates duplicate
  * work. The waiting events of a key are limited to the number that is handled in `waitTargetMs`. The rate is measured
- * while the key has a backlog, because only then it shows the maximum.
+ * while the key has a backlog, because only then is it the maximum rate.
  *
  * Refused callers get successive retry times, at a rate slightly above the measured one and after the events that wait
- * now. However many there are, they return as fast as they can be served, and a refusal costs about one message per
+ * now. However many there are, they retry as fast as they can be served, and a refusal costs about one message per
  * grant.
  */
 
@@ -25,11 +25,11 @@ const RATE_FIRST = 10_000;
 const RATE_MIN = 1_000;
 const WINDOW_MS = 250;
 /**
- * Number of callers that are told to return per handled event. Some do not return, and others come without being told.
+ * Number of retries scheduled per handled event. Some refused callers never retry, and new ones arrive unscheduled.
  * With a higher value more would be refused again.
  */
 const INVITED_PER_SERVED = 1.25;
-/** Successive multiples of it, modulo 1, are evenly distributed (golden ratio). */
+/** Golden ratio minus 1. Its multiples, modulo 1, are evenly distributed, which spreads the longest retry times. */
 const SPREAD = 0.618_033_988_749_895;
 
 interface Account {
@@ -37,7 +37,7 @@ interface Account {
   /** Start of the current measurement; null: there is no backlog. */
   backlogSinceMs: number | null;
   servedSince: number;
-  /** Time in ms at which the next refused caller should return. */
+  /** Time in ms at which the next refused caller should retry. */
   nextRetryMs: number;
   beyondMax: number;
 }

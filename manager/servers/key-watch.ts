@@ -1,5 +1,5 @@
 /**
- * Completes a rotation of the CA, and ends the connections of revoked credentials. Every replica does so by its state:
+ * Completes a rotation of the CA, and ends the connections of revoked credentials. Every replica acts on its own state:
  *
  *     rotation applied --> unseal the key, renew own certificates --> end connections of the former CA
  *                      --> note which servers have fetched certificates --> the leader replaces the key of the MUXes
@@ -15,7 +15,7 @@ export const newMuxKey = ({ env }: ReplicaView): string => Buffer.from(env.entro
 
 interface Hooks {
   readonly isLeading: () => boolean;
-  /** Ends the connections of refused callers. */
+  /** Closes the connections of clients whose credentials are no longer accepted. */
   readonly disconnect: () => void;
 }
 
@@ -23,11 +23,11 @@ export class KeyWatch {
   readonly #replica: ReplicaView;
   readonly #ca: SiteCa;
   readonly #hooks: Hooks;
-  /** Public keys of servers that got certificates here, with their generation, until the state says so. */
+  /** CA generation by public key of the servers that got certificates here, until the log records it. */
   readonly #served = new Map<string, number>();
   #switched = { generation: 1, atMs: 0 };
   #switching: Promise<void> | null = null;
-  /** Changes whenever further callers are refused. */
+  /** CA generation and ids of revoked or expired credentials. When it changes, refused clients are disconnected. */
   #refusals = "";
   #timer: Timer | null = null;
   #isBusy = false;
@@ -48,7 +48,7 @@ export class KeyWatch {
     this.#timer?.cancel();
   }
 
-  /** Resolves when this Manager has the CA of its state. */
+  /** Resolves when this Manager has switched to the CA generation in its replicated state. */
   async follow(): Promise<void> {
     while (this.#switched.generation < this.#replica.state.servers.generation)
       await (this.#switching ??= this.#switch().finally(() => (this.#switching = null)));
@@ -63,7 +63,7 @@ export class KeyWatch {
     const { generation, rotation } = state.servers;
     const { publicKey } = this.#ca.own;
     const own = rotation?.sealedKeys.find((one) => one.publicKey === publicKey);
-    if (own !== undefined) await this.#ca.switchTo(own.sealed); // else it has got the key by a later join
+    if (own !== undefined) await this.#ca.switchTo(own.sealed); // else it joined later, with the new key
     this.served(publicKey, this.#ca.generation);
     this.#switched = { generation, atMs: env.clock.nowMs() };
   }
@@ -103,7 +103,7 @@ export class KeyWatch {
         this.#served.delete(publicKey);
     }
     if (this.#served.size > 0) return { kind: "follow-authority", publicKeys: [...this.#served.keys()], generation };
-    // Until then, a forged MUX may be connected, and would be sent the key.
+    // Until the former CA's connections have ended, a forged MUX may be connected and would receive the new key.
     const isCutOff = env.clock.nowMs() - this.#switched.atMs >= CUT_OFF_MS;
     if (rotation?.hasFormerMuxKey !== true || !isCutOff || !this.#hooks.isLeading()) return null;
     return { kind: "rotate-mux-key", muxKey: newMuxKey(this.#replica), completes: generation };

@@ -1,14 +1,14 @@
 /**
- * Makes the cluster follow the servers in the state. The leader takes one step at a time, each derived from the state
- * and the membership alone, so that any later leader continues where it stopped:
+ * Reconciles the Raft membership with the list of servers. The leader takes one step at a time, each derived from the
+ * state and the membership alone, so that any later leader continues where it stopped:
  *
  *     join:      member --> its Manager becomes a learner --> a voter, when `chooseVoters` says so
  *     removal:   leaving --> its Manager loses its vote --> is removed --> key refused --> MUX and host forgotten
  *
  * (I1) A key is refused only after the removal of its Manager is committed, because that may need its vote.
- * (I2) MUX and host are forgotten only after they are cut off, so that no lease is renewed and no port granted.
- * (I3) A leader that leaves first hands over. If the only voter took its own vote away and then restarted, it might
- *      alone have that entry: it would not campaign, and would refuse its vote to every shorter log.
+ * (I2) MUX and host are deleted only after they are disconnected, so that no lease is renewed and no port granted.
+ * (I3) A leader that leaves first transfers leadership. If the only voter demoted itself and then restarted, it might
+ *      be alone with that entry, and would refuse its vote to every shorter log (raft/core/election.ts, E8).
  */
 import { endpointText } from "../../lib/core/address.js";
 import { nodeId, type NodeId } from "../../lib/core/brands.js";
@@ -22,12 +22,12 @@ import type { Server } from "../state/servers/server-table.js";
 import { ANSWERS_MS, chooseVoters } from "./voters.js";
 
 const COMMIT_MS = 5_000;
-/** Silence in ms after which a learner takes the vote of a voter. A restart of its process is shorter. */
+/** Time in ms without an answer after which a learner replaces a voter. A restart of a process is shorter. */
 const VOTER_SILENCE_MS = 30_000;
 /** (I2) Time in ms from the refusal of a key here until its connections to all replicas have ended. */
 export const CUT_OFF_MS = 2_500;
 
-/** (I1) True if the cluster does not have the server's Manager, and cannot get it back. */
+/** (I1) True if the server has no Manager, or its Manager is not in the newest membership, which is committed. */
 export function isOutOfCluster({ nodeId: id }: Server, status: RaftStatus): boolean {
   const isSettled = status.membershipIndex <= status.commitIndex;
   return id === 0 || (status.members.every((member) => member.id !== id) && isSettled);
@@ -37,7 +37,7 @@ export function isOutOfCluster({ nodeId: id }: Server, status: RaftStatus): bool
 export const leavingNodes = (servers: readonly Server[]): ReadonlySet<number> =>
   new Set(servers.flatMap(({ phase, nodeId: id }) => (phase === "member" ? [] : [id])));
 
-/** Commits a change in the name of the Managers. */
+/** Commits a change of the server list as a command of the Managers themselves. Throws if it is refused. */
 export async function commitServerChange(replica: ReplicaView, change: ServerChange): Promise<void> {
   const result = await replica.submit({ origin: null, command: { kind: "change-servers", change } }, COMMIT_MS);
   if (!result.ok) throw new AnantaError(result.code, result.message);
@@ -45,7 +45,7 @@ export async function commitServerChange(replica: ReplicaView, change: ServerCha
 
 type Step = MembershipChange | { readonly kind: "hand-over"; readonly id: NodeId };
 
-/** Passes the leadership to one of the next voters, which may need its vote first. */
+/** Returns the step that transfers leadership to one of `next`, or first promotes one; null: none of them answers. */
 function handOver({ peers, voters }: RaftStatus, next: readonly NodeId[]): Step | null {
   const able = peers.filter(
     ({ id, lastHeardMsAgo }) => next.includes(id) && (lastHeardMsAgo ?? Infinity) <= ANSWERS_MS,
@@ -125,7 +125,7 @@ export class ServerWatch {
     return gone === undefined ? null : { kind: "forget", publicKey: gone.publicKey };
   }
 
-  /** Grants wait for a MUX until its lease is over. The last live one is never declared lost. */
+  /** (I2) True once the server is disconnected and its MUX is not live, or is the last one, which is never lost. */
   #isCutOff({ publicKey, name }: Server): boolean {
     const { env, state } = this.#replica;
     const live = state.muxes().filter((mux) => mux.state === "live");
@@ -158,7 +158,7 @@ export class ServerWatch {
       return chooseVoters(status, { leaving, voterSilenceMs: ANSWERS_MS });
     // An operator who adds replicas by hand also chooses the voters.
     if (!status.members.every(({ id }) => servers.some((server) => server.nodeId === id))) return null;
-    // A new leader has not heard anybody for long.
+    // A new leader has no recent answers of its peers yet, so it must not count any voter as silent.
     return chooseVoters(status, {
       leaving,
       voterSilenceMs: leadingMs < VOTER_SILENCE_MS ? Infinity : VOTER_SILENCE_MS,

@@ -7,32 +7,32 @@ import type { Rotation, Server } from "../state/servers/server-table.js";
 type Subject = Pick<Server, "name" | "roles" | "nodeId" | "publicKey"> & { readonly address: string };
 
 export interface SiteCa {
-  /** Pin of the authority, as in tokens. */
+  /** Hash of the CA, as in join tokens. */
   readonly pin: string;
   readonly generation: number;
-  /** Certificate and private key of the authority, as PEM. */
+  /** Certificate and private key of the CA, as PEM. */
   readonly certificate: string;
   readonly key: string;
-  /** Life of the certificates that it issues. */
+  /** Lifetime in seconds of the certificates that the CA issues. */
   readonly certificateSeconds: number;
   /** Largest difference in ms between two clocks at which a new certificate is valid by both. */
   readonly clockToleranceMs: number;
-  /** Choices of `ananta init` that every server gets. The Managers do not read them. */
+  /** Options of `ananta init`, passed on to every server that joins. The Managers do not read them. */
   readonly setup: string;
   /** Server of this Manager. */
   readonly own: Subject;
   /** Raft addresses of the Managers at the time of this server's join. */
   readonly joinedWith: readonly string[];
-  /** Returns the epoch of another Manager's state, also if that refuses the certificates of this server. */
+  /** Returns the cluster epoch of another Manager, even if that Manager rejects this server's certificates. */
   readonly epochAt?: (apiAddress: string, deadlineMs: number) => Promise<number>;
   /** Returns a certificate for each identity of the server. */
   issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]>;
   /** Returns one certificate. */
   sign(identity: Omit<Identity, "trustDomain">, publicKey: string, lifeSeconds: number): Promise<string>;
-  /** Makes the next CA, with its key sealed for these servers, and the present one's signature of its pin. */
+  /** Creates the next CA, encrypts its key for each of `publicKeys`, and signs its pin with the current CA. */
   makeSuccessor(
     publicKeys: readonly string[],
   ): Promise<Pick<Rotation, "generation" | "certificate" | "sealedKeys"> & { pin: string; proof: KeyProof }>;
-  /** Resolves when this Manager signs with the sealed key and trusts only its CA, or has a newer one. */
+  /** Switches this Manager to the CA whose encrypted key is `sealed`, unless it has a newer one. It trusts no other. */
   switchTo(sealed: string): Promise<void>;
 }

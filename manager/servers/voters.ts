@@ -1,6 +1,7 @@
 /**
  * [pure] Chooses the voters among the Managers of a site's servers (decision 102). Their number is 1, 3 or 5: an even
- * number survives no more than the odd one below it, and of two voters neither could remove the other after its death.
+ * number tolerates no more failures than the odd one below it, and if one of two voters dies, the other cannot remove
+ * it.
  */
 import type { NodeId } from "../../lib/core/brands.js";
 import type { RaftStatus } from "../raft/index.js";
@@ -22,7 +23,7 @@ export interface VoterChoice {
 
 /**
  * Returns the largest odd set of which a majority works, ascending; null: no member that stays works. `cluster` is the
- * status of the leader. A voter that is silent, stalled or without data keeps its vote unless a learner can take it.
+ * status of the leader. A voter that is silent, stalled or without data stays a voter unless a learner can replace it.
  */
 export function chooseVoters(cluster: Cluster, { leaving, voterSilenceMs }: VoterChoice): readonly NodeId[] | null {
   const works = ({ id, role }: Cluster["members"][number]): boolean => {
@@ -41,7 +42,7 @@ export function chooseVoters(cluster: Cluster, { leaving, voterSilenceMs }: Vote
     ...voters.filter((one) => one.id !== cluster.id && works(one)),
     ...staying.filter((one) => one.role !== "voter" && works(one)),
   ];
-  // Without a majority that works, the fault may be the leader's. It must not end up as the only voter.
+  // If no majority works, the leader may be at fault. Keep the voters, so that it does not become the only one.
   const isVoterLeaving = cluster.members.some(({ id, role }) => role === "voter" && leaving.has(id));
   if (!isVoterLeaving && 2 * voters.filter(works).length <= voters.length) return voters.map(({ id }) => id);
   const candidates = [...working, ...voters.filter((one) => !works(one))];

@@ -13,7 +13,7 @@ import type { Proposer } from "./proposer.js";
 
 export interface ClusterSettings {
   readonly clusterId: string;
-  /** After a restore it is above the state's: a new epoch begins. */
+  /** Configured epoch. After a restore it exceeds the epoch in the state, and the leader begins a new epoch. */
   readonly clusterEpoch: number;
   readonly initialFeatureLevel: number;
 }
@@ -36,8 +36,9 @@ export class Bootstrap {
   }
 
   /**
-   * Call it while this replica leads and has applied the entries of all earlier leaders. A connected founder of an
-   * older build lowers the level to its own. One that connects later is refused.
+   * Proposes the first entry if there is none. Call it while this replica leads and has applied the entries of all
+   * earlier leaders. A connected founder of an older build lowers the level to its own. One that connects later is
+   * refused.
    */
   check(): void {
     const { env, state, cluster } = this.#options;
@@ -50,7 +51,7 @@ export class Bootstrap {
     const level = Math.min(initialFeatureLevel, ...older.map(({ id }) => supported.get(id)!));
     const answered = (result: CommandResult): void => {
       this.#isProposed = false;
-      // An older build may lead next, and found the cluster at its own level.
+      // After a failure, admit older builds again: one may lead next and bootstrap the cluster at its own level.
       if (!result.ok) raft.requireFeatureLevel(state.featureLevel);
       else if (older.length > 0)
         env.log.warn("the cluster begins at a lower feature level, because some founders run an older build", {

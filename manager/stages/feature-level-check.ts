@@ -7,8 +7,8 @@ import type { StateMachine } from "../state/state-machine.js";
 import { refusal, type Submission } from "./submission.js";
 
 /**
- * Returns null, after a refusal, if the level is not the next one or a replica does not support it. From now on
- * replicas without this level cannot connect, so the check still holds when the entry is committed.
+ * Refuses the submission and returns null if the level is not the next one or a replica does not support it. From now
+ * on replicas without this level cannot connect, so the check still holds when the entry is committed.
  */
 export function admitRaise(
   submission: Submission,
@@ -44,8 +44,8 @@ function withoutLevel(raft: RaftNode, level: number): readonly string[] {
 }
 
 /**
- * Returns the refusal of a MUX or DIP that takes the other's address below the level for that; null: there is none. The
- * log refuses it too, but with a stored answer, which cannot gain the advice and would outlast the upgrade.
+ * Returns an error if a MUX and a DIP would share an address below `LEVEL_OF.sharedAddress`, or null. The state machine
+ * refuses this too, but its stored answer lacks the advice to upgrade, and would outlast the upgrade.
  */
 export function sharedAddressProblem(command: Command, state: StateMachine): AnantaError | null {
   if (state.has("sharedAddress")) return null;

@@ -1,6 +1,6 @@
 /**
  * Decides on the leader when the new active member of a pool may serve (`state/active-table.ts`): once the host of its
- * predecessor has the change in force, and has therefore reset that member's connections. If it does not say so:
+ * predecessor has the change in force, and has therefore reset that member's connections. Without that acknowledgement:
  *
  * (A1) In an available pool the member serves after `ANSWER_MS`, or at once if that host is silent. The same
  *      holds for each carrier of an agentless predecessor.
@@ -11,10 +11,10 @@
  * (A3) The leader also moves a fenced pool to its next member when the active one has no lease, because its host does
  *      not reach the Managers. The wait after a restore does not count (`state/restored-pools.ts`): a host asks for no
  *      lease before it has registered.
- * (A4) That takes longer where the host probably just needs time: before this leader has heard it, after a rotation of
- *      the CA, and when requests have been late before. A dead host is found by the MUXes, as fast as ever.
+ * (A4) That takes longer where the host probably just needs time: before its first message to this leader, after a
+ *      rotation of the CA, and when requests have been late before. MUX probes still detect a dead host.
  * (A5) In a pool with commands, the predecessor's host ends the handover when its `demote` has ended
- *      (`projection/role-reports.ts`). The leader does so only for a host that does not take the change, or is late.
+ *      (`projection/role-reports.ts`). The leader does so only for a host that is late or does not acknowledge.
  */
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import { Patience } from "../../lib/core/patience.js";
@@ -26,15 +26,15 @@ import type { Clock } from "../../lib/runtime/env.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
 
-/** Agents acknowledge within a few ms unless they are dead or paused. */
+/** (A1) Time in ms to wait for the previous member's host. A running agent acknowledges within a few ms. */
 const ANSWER_MS = 500;
-/** (A5) Time in ms for a busy host to take the change, and again to report the end of its command. */
+/** (A5) Time in ms for a busy host to acknowledge the change, and again to report the end of its command. */
 const BUSY_HOST_MS = 5_000;
 /** Time in ms after the end of a lease after which (A3) applies. An agent needs some of it to find a replica. */
 const UNHEARD_MS = 1_000;
-/** (A4) The same for a host that may have to connect again. It tries one replica every 3 s at worst. */
+/** (A4) Timeout in ms for a host that may have to reconnect. At worst it tries one replica every 3 s. */
 const RETURN_MS = 12_000;
-/** A longer time in ms between two calls means that this process has stalled, and could not hear anything. */
+/** A longer time in ms between two calls of `consider` means that this process has stalled and received nothing. */
 const STALL_MS = 400;
 
 export interface HandoversOptions {
@@ -50,7 +50,7 @@ interface Wait {
   isProposed: boolean;
   /** (A5) Time in ms at which the predecessor's host was seen to have the change. */
   takenAtMs?: number;
-  /** (A5) End in ms of this leader's first stall before that, during which an answer may have stayed unread. */
+  /** (A5) Time in ms at which this leader's first stall before `takenAtMs` ended. An answer may have waited unread. */
   resumedAtMs?: number;
 }
 
@@ -59,9 +59,9 @@ export class Handovers {
   /** Waits for handovers, by pool and first entry, and for requests of leases, by pool and epoch. */
   #waits = new Map<string, Wait>();
   readonly #heardAtMs = new Map<HostId, number>();
-  /** Hosts that ask for leases, and have been heard in their present term. */
+  /** Hosts of active members in fenced pools that have sent a message since their member became active. */
   #holders = new Set<HostId>();
-  /** (A4) Follows the intervals between the requests of hosts. */
+  /** (A4) Timeout that adapts to the recent intervals between the hosts' lease requests. */
   readonly #patience = new Patience(LEASE_MS + UNHEARD_MS, RETURN_MS);
   /** (A4) Generation of the CA, and the time in ms since which it is known. */
   #ca = { generation: 0, sinceMs: -Infinity };
@@ -81,7 +81,7 @@ export class Handovers {
     return this.#waits.size > 0;
   }
 
-  /** Notes that a replica has heard the host, for example its request for a lease. */
+  /** Records that a replica has received a message from the host, for example its request for a lease. */
   hostAnswered(host: HostId): void {
     if (this.#waits.size === 0) return;
     const nowMs = this.#options.clock.nowMs();
@@ -96,13 +96,13 @@ export class Handovers {
     return nowMs - sinceMs >= limitMs;
   }
 
-  /** Call after applied entries, and with every tick. Leader only. */
+  /** Ends due handovers and fails over fenced pools. The leader calls it after applying entries and on every tick. */
   consider(): void {
     const { clock, state, hostIndex, propose } = this.#options;
     const nowMs = clock.nowMs();
     if (nowMs - this.#consideredAtMs > STALL_MS) {
       this.#resumedAtMs = nowMs;
-      this.#heardAtMs.clear(); // (A4): hosts give up the streams of a silent replica
+      this.#heardAtMs.clear(); // (A4): hosts disconnect from a stalled replica
     }
     this.#consideredAtMs = nowMs;
     const { generation } = state.servers;

@@ -7,16 +7,16 @@
  *     MUXes get answers again                                                            -> no longer silent
  * (W1) The leader asks a host only after a MUX has reported it. A host that only the Managers cannot reach is not
  * silent.
- * (W2) Two MUXes judge each host (`lib/dataplane/probing-muxes.ts`), and both must find it bad. A MUX that has not
+ * (W2) Two MUXes probe each host (`lib/dataplane/probing-muxes.ts`), and both must report a failure. A MUX that has not
  * renewed its lease recently does not count.
  * (W3) Reports on a host count only if its agent supports probes. Either the boot id of the process that registered
  * last says so, or this process has answered the MUX before. A host is therefore judged even if it died before the
  * MUXes started.
- * (W4) A silent host stays silent until these MUXes find it good. Its probed members then wait for their first good
- * health check.
+ * (W4) A silent host stays silent until these MUXes find it good. Its members with a health check then stay down until
+ * they pass one.
  * (W5) A host whose kernel answers for a stalled or missing agent is not silent: MUXes prefer others by themselves. It
  * counts as silent only if it has the active member of a pool, and a host whose agent works can take over, or if
- * it drops the packets of a MUX that its agent has not heard of.
+ * it drops the packets of a MUX that its agent has not learned of.
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { LEVEL_OF, levelMessage } from "../../lib/core/feature-level.js";
@@ -35,7 +35,7 @@ export interface HostReport {
   readonly verdict: "good" | "silent" | "lossy";
   /** Processes of the host's agent that have answered the MUX, newest first. Each is the beginning of a boot id. */
   readonly marks: readonly string[];
-  /** Sum of the formats of the tunnel that the MUX has tried. Default: IP-in-IP. */
+  /** Bit mask of the tunnel formats that the MUX has tried. Default: IP-in-IP. */
   readonly formats?: number;
   /** State of the agent of a good host. Default: it works. */
   readonly agent?: AgentState;
@@ -56,10 +56,10 @@ export interface HostPatience {
   readonly unreachedMs: number;
 }
 
-/** An agent whose event loop stalls for longer serves no backend. */
+/** Default timeouts. An agent whose event loop stalls for longer serves no backend. */
 export const HOST_PATIENCE: HostPatience = { answerMs: 250, unreachedMs: 700 };
 /**
- * Patience in a built-in network. Its processes share the cores of one machine, where an agent that works may get no
+ * Timeouts in the built-in network. Its processes share the cores of one machine, where an agent that works may get no
  * processor time for a second. Repeated SYNs of its clients would then reach another backend, and both would answer.
  */
 export const SHARED_MACHINE_PATIENCE: HostPatience = { answerMs: 2_000, unreachedMs: 3_000 };
@@ -79,9 +79,7 @@ const STALL_MS = 400;
 
 const HOST_SILENT = "host does not answer";
 
-/**
- * Text for operators, which is also the reason why probed members of a silent host are down. Null: the time is unknown.
- */
+/** Returns the message for a silent host, also shown for its health-checked members. Null: the time is unknown. */
 export function silentText(sinceWallMs: number | null): string {
   if (sinceWallMs === null) return HOST_SILENT;
   const seconds = Math.floor(sinceWallMs / 1_000);
@@ -107,7 +105,7 @@ type Facts = Pick<
 >;
 type HostCommand = CommandOf<"expire-hosts" | "renew-hosts"> | CommandOf<"report-health">;
 
-/** A report that counts (W2, W3). */
+/** A MUX's report on one host that is valid by (W2) and (W3). */
 interface CountedReport {
   readonly mux: string;
   readonly report: HostReport;
@@ -117,7 +115,7 @@ interface CountedReport {
 interface Suspect {
   readonly sinceMs: number;
   readonly sinceWallMs: number;
-  /** Time in ms of the last question to the host; null: the host has answered it. */
+  /** Time in ms of the last liveness request to the host; null: the host has answered it. */
   askedAtMs: number | null;
   /** Time in ms at which the host was last proposed as silent; -Infinity: never. */
   proposedAtMs: number;
@@ -128,7 +126,7 @@ export interface HostWatchOptions {
   readonly log: Log;
   readonly state: Facts;
   readonly patience: HostPatience;
-  /** Time in ms since this leader last heard the MUX; null: never. */
+  /** Time in ms since this leader last received a lease renewal of the MUX; null: never. */
   readonly muxHeardMsAgo: (mux: { readonly name: string; readonly bootId: string }) => number | null;
   /**
    * Asks hosts over their control connections to all replicas. `reportHealth`: they must also report the health of
@@ -180,7 +178,7 @@ export class HostWatch {
       : suspect.sinceWallMs;
   }
 
-  /** Reason why MUXes do not reach the host, for operators; "": they do, or its silence says all. */
+  /** Explains to operators why MUXes do not reach the host; "" if they do, or if `silentText` covers it. */
   unreachedText(hostId: HostId): string {
     return this.#unreached.textOf(hostId, this.silentSinceMs(hostId) !== null, this.#options.clock.nowMs());
   }
@@ -212,7 +210,7 @@ export class HostWatch {
     }
   }
 
-  /** Notes that the host has answered a question. */
+  /** Records that the host has answered a liveness request over its control connection. */
   answered(hostId: HostId): void {
     this.#unreached.answered(hostId, this.#options.clock.nowMs());
     const suspect = this.#suspects.get(hostId);
@@ -220,8 +218,8 @@ export class HostWatch {
   }
 
   /**
-   * (W4) The state ends a host's silence with each hello. An agent repeats its hello on each new stream, which says
-   * nothing about the tunnel. Returns the command that keeps such a host silent, or null.
+   * (W4) Applying a hello clears a host's silent mark. But an agent repeats its hello on each new stream, which says
+   * nothing about the tunnel. Returns the command that marks the host as silent again, or null.
    */
   afterHello({ name, bootId }: { readonly name: string; readonly bootId: string }): CommandOf<"expire-hosts"> | null {
     const host = this.#options.state.hostByName(name);
@@ -229,7 +227,7 @@ export class HostWatch {
     return { kind: "expire-hosts", hosts: [{ hostId: host.hostId, incarnation: host.incarnation }] };
   }
 
-  /** Call about every 100 ms while leading. The next call may be `pauseMs` later than that. */
+  /** Re-evaluates suspected hosts. Call it about every 100 ms while leading; the next call may be `pauseMs` later. */
   check(pauseMs = 0): void {
     const nowMs = this.#options.clock.nowMs();
     if (nowMs - this.#checkedAtMs > STALL_MS)
@@ -275,7 +273,7 @@ export class HostWatch {
     }
     if (bad.length < reports.length || nowMs - suspect.proposedAtMs < REPEAT_MS) return; // (W2)
     const doMuxesHear = bad.every(({ hearsOthers }) => hearsOthers);
-    // Replicas of build 0.1.0, which may run at level 1, do not pass questions on to their hosts.
+    // Replicas of build 0.1.0, which may run at level 1, do not forward liveness requests to their hosts.
     const isAsked = doMuxesHear || state.has("silentHosts");
     const isSilent = isAsked && suspect.askedAtMs !== null && nowMs - suspect.askedAtMs >= patience.answerMs;
     const isUnreached = nowMs - suspect.sinceMs >= this.#complaintOf(bad).patienceMs && doMuxesHear;

@@ -6,14 +6,14 @@
  *     its withdrawal expires (deadline in the log)  ->  announced again; if it returns within an hour, the next
  *                                                       withdrawal is longer (`state/overload-backoff`)
  *     step --decision--> outstanding: no step decides --committed or refused--> step
- * (O1) A VIP is withdrawn only on evidence of its own: for all of that time it is among the top talkers of an
+ * (O1) A VIP is withdrawn only because of its own traffic: for all of AFTER_MS it is among the top talkers of an
  * overloaded MUX and far above its share. A MUX that no longer reports is no evidence, and neither is the flood of
  * another VIP.
  * (O2) One VIP is withdrawn at a time, with AFTER_MS in between, so that the effect of one is visible before the next.
  * A decision has no effect before it is committed. Until its outcome is known, there is no other decision. A refused
  * one changes nothing.
  * (O3) At most a tenth of the VIPs, but at least one, may be withdrawn at once. Withdrawals by operators count too.
- * (O4) The log decides the duration, because it knows the number of earlier withdrawals. A VIP with `action: none` is
+ * (O4) The state machine sets the duration from the number of earlier withdrawals. A VIP with `action: none` is
  * never withdrawn.
  */
 import type { VipId } from "../../lib/core/brands.js";
@@ -64,9 +64,7 @@ export interface Withdraw {
   readonly muxes: readonly string[];
   readonly packetsPerSecond: number;
   readonly share: number;
-  /**
-   * Sum over these MUXes of all arriving packets/s; `capacity` is that of what they can forward, 0 if one is unknown.
-   */
+  /** Total packets/s that arrive at these MUXes. `capacity` is the total they can forward; 0 if one is unknown. */
   readonly arriving: number;
   readonly capacity: number;
 }

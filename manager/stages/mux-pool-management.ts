@@ -2,9 +2,9 @@
  * Stage 6, MUX pool management: leases, losses, and the index that every live MUX has in force.
  * (I1) `muxSafeIndex` is the smallest index in force over all live MUXes. It never exceeds the index applied here, and
  * never decreases. Without a joined MUX it is the applied index, and nothing is granted.
- * (I2) A MUX is declared lost only when this leader has not heard it for lease + withdrawal + margin, and has led for
- * at least as long without a stall of its event loop. By then the lease has ended by the MUX's own clock, which started
- * when it *sent* the renewal, and a peer has relieved it, if there is one. Apply refuses to remove the last MUX.
+ * (I2) A MUX is declared lost only when this leader has received no renewal for lease + withdrawal + margin, and has
+ * led for at least as long without a stall of its event loop. By then the lease has ended by the MUX's own clock, which
+ * started when it *sent* the renewal, and a peer has taken over, if there is one. Apply never removes the last MUX.
  * (I3) The leader waits longer while MUXes that were silent keep coming back: they are late, and not dead.
  */
 import type { LogIndex, MuxId } from "../../lib/core/brands.js";
@@ -86,8 +86,8 @@ export class MuxPoolManagement {
   }
 
   /**
-   * Time in ms for which this leader has received reports without a stall; 0 while it does not lead. After a stall,
-   * messages may be sent before the next check.
+   * Time in ms for which this leader has received reports without a stall; 0 while it does not lead. It tests for a
+   * stall itself, because it may be called after a stall and before the next `check`.
    */
   leadingMs(): number {
     if (this.#leadingSinceMs === null || this.#hasStalled) return 0;
@@ -118,7 +118,7 @@ export class MuxPoolManagement {
     });
   }
 
-  /** Returns the index of (I1), or null when a live MUX has not reported to this leader yet. */
+  /** (I1) Returns the lowest index in force at any live MUX, or null if one has not reported to this leader yet. */
   safeIndex(): LogIndex | null {
     let safe = this.#state.appliedIndex;
     for (const mux of this.#state.muxes()) {
@@ -145,7 +145,7 @@ export class MuxPoolManagement {
     return heard === undefined ? null : this.#clock.nowMs() - heard.heardAtMs;
   }
 
-  /** Call about every 100 ms while this replica leads. The next call may be `pauseMs` later than that. */
+  /** Proposes the loss of silent MUXes. The leader calls it about every 100 ms; the next call may be `pauseMs` late. */
   check(pauseMs = 0): void {
     if (this.#leadingSinceMs === null) return;
     const nowMs = this.#clock.nowMs();
@@ -164,7 +164,7 @@ export class MuxPoolManagement {
       const process = processOf(mux);
       const silentMs = nowMs - (this.#heard.get(process)?.heardAtMs ?? this.#unheard.get(process) ?? nowMs);
       const key = `${mux.muxId}/${mux.incarnation}`;
-      // The limit of the time when the silence began: it must not shrink while the leader waits.
+      // Use the timeout that applied when the silence began: it decays, and must not shrink during the wait.
       if (silentMs < this.#patience.limitMs(nowMs - silentMs) || this.#losing.has(key)) continue;
       this.#losing.add(key);
       this.#log.warn("mux silent, proposing its loss", {
@@ -176,7 +176,7 @@ export class MuxPoolManagement {
     }
   }
 
-  /** Allows another proposal, because this one was refused or it was the last MUX. */
+  /** Allows the MUX's loss to be proposed again, after a refused proposal or because it was the last MUX. */
   notLost(muxId: MuxId, incarnation: number): void {
     this.#losing.delete(`${muxId}/${incarnation}`);
   }

@@ -1,8 +1,8 @@
 /**
  * Keeps a clone from taking the name of a host or MUX that runs. In the log a new process always replaces the one
  * before, so the leader checks before it proposes: a process at other addresses must wait until the present one is
- * silent. A host is silent when neither the Managers nor the MUXes hear it. A restart at the same addresses waits for
- * nothing.
+ * silent. A host is silent when it answers neither the Managers nor the MUXes. A restart at the same addresses waits
+ * for nothing.
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -15,7 +15,7 @@ import type { HostWatch } from "./host-watch.js";
 import type { MuxPoolManagement } from "./mux-pool-management.js";
 import { refusal, type Submission } from "./submission.js";
 
-/** Time in ms for the present agent to answer. A host that has moved to other addresses registers as much later. */
+/** Time in ms for the current agent to answer. It delays the registration of a host that has changed its addresses. */
 const ANSWER_MS = 500;
 /** Time in ms without a renewal after which a MUX may be replaced. It renews every 200 to 400 ms. */
 const RENEWAL_MS = 1_500;
@@ -88,12 +88,12 @@ export class NameGuard {
     ask([host.hostId], false);
   }
 
-  /** Judges the present agent of a host, which has not answered in time. */
+  /** Decides whether the host's current agent still runs, after it has not answered in time. */
   #presenceOf({ name, bootId }: CommandOf<"register-host">): Presence {
     const { state, muxPool, hostWatch, isConnected } = this.#options;
     const host = state.hostByName(name);
     if (host === null || host.isExpired || host.bootId === bootId) return "gone";
-    // An agent that is busy keeps its streams. Those of one that has ended close at once.
+    // A busy agent keeps its streams open, whereas the streams of an agent that has exited close at once.
     if (isConnected(host.hostId)) return "runs";
     if (hostWatch.isReached(host)) return this.#claimedMs(host, bootId) > REPORT_MS ? "runs" : "unknown";
     return host.dips.length > 0 && muxPool.leadingMs() < REPORT_MS ? "unknown" : "gone";
@@ -108,19 +108,19 @@ export class NameGuard {
     return nowMs - sinceMs;
   }
 
-  /** Called when the present process of the host has answered a question. */
+  /** Called when the present process of the host has answered a liveness request. */
   hostAnswered(hostId: HostId): void {
     for (const waiting of this.#waiting) if (waiting.hostId === hostId) waiting.decide("runs");
   }
 
-  /** Returns false after a refusal. */
+  /** Refuses the join and returns false if a MUX with this name may still run at another address. */
   admitMux(submission: Submission, command: CommandOf<"join-mux">): boolean {
     const { state, muxPool } = this.#options;
     const mux = state.muxes().find(({ name }) => name === command.name);
     if (mux?.state !== "live" || mux.bootId === command.bootId || mux.address === command.address) return true;
     const renewedMsAgo = muxPool.renewedMsAgo(mux);
     if ((renewedMsAgo ?? muxPool.leadingMs()) >= RENEWAL_MS) return true;
-    // A MUX that has moved claims its name a moment after its last renewal, and repeats the request.
+    // Only a renewal well after the first claim proves a clone. A MUX that has moved just retries its join.
     if ((renewedMsAgo ?? Infinity) < this.#claimedMs(mux, command.bootId) - RENEWAL_MS)
       this.#refuse(submission, `MUX ${command.name}`, command.address);
     else postpone(submission, `MUX ${command.name}`);

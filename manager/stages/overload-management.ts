@@ -62,14 +62,14 @@ export class OverloadManagement {
     return this.#fresh().filter(({ isOverloaded }) => isOverloaded).length;
   }
 
-  /** Call with every tick while this replica leads. */
+  /** Withdraws a VIP if `Isolation` decides so. Call it on every tick while this replica leads. */
   check(): void {
     const nowMs = this.#clock.nowMs();
     if (this.#heard.size === 0 || nowMs < this.#nextStepMs) return;
     this.#nextStepMs = nowMs + STEP_MS;
     const reports = this.#fresh();
-    // The step below gets no reports when the last one has expired. An earlier flood then does not count for a later
-    // one.
+    // Once the last report has expired, one more step runs without reports and resets the VIPs' overload times, so that
+    // an earlier flood does not count towards a later one.
     for (const [name, { heardAtMs }] of this.#heard) if (nowMs - heardAtMs > FRESH_MS) this.#heard.delete(name);
     const decision = this.#isolation.step(
       reports,
@@ -83,7 +83,6 @@ export class OverloadManagement {
     if (decision !== null) this.#isolate(decision);
   }
 
-  /** Implements `IsolationFacts.mayWithdraw`. */
   #mayWithdraw(vipId: VipId): boolean {
     const vip = this.#state.vip(vipId);
     if (vip === null || vip.deleting || this.#state.withdrawal(vipId) !== null) return false;

@@ -53,7 +53,7 @@ export const SNAT_MANAGEMENT: StagePolicy<"release" | "allocate"> = {
   name: "snat-management",
   priority: 5,
   batchMax: 1_024,
-  keyBatchMax: 64, // less processor time than a batch costs anyway
+  keyBatchMax: 64, // 64 requests cost less processor time than the fixed cost of a batch
   kinds: [
     {
       kind: "release",
@@ -77,7 +77,7 @@ export const SNAT_MANAGEMENT: StagePolicy<"release" | "allocate"> = {
 
 /**
  * Queue of a follower for requests to the leader, with the fairness and shares of the leader's own queue. One tenant's
- * requests cannot fill the stream to the leader, and refused ones cost it nothing. Returns of ports do not wait here.
+ * requests cannot fill the stream to the leader, and refused ones cost the leader nothing. Releases bypass this queue.
  */
 export const SNAT_FORWARDING: StagePolicy<"allocate"> = {
   ...SNAT_MANAGEMENT,

@@ -1,5 +1,5 @@
 /**
- * Takes back the SNAT ranges of deleted VIPs. Hosts no longer see them and would never release them, so that standing
+ * Takes back the SNAT ranges of deleted VIPs. Hosts no longer see these ranges and would never release them, so their
  * reserves would fill the MUXes' table.
  * (R1) A host uses its ranges until it has the VIP's removal in force, which is the second entry of the deletion. It
  * keeps them until it has acknowledged an index since which the address has had no VIP, however long that takes.
@@ -30,17 +30,17 @@ export class RangeReclaim {
     this.#options = options;
   }
 
-  /** Another leader may have created and deleted VIPs in the meantime. */
+  /** Resets the recorded indexes, because another leader may have created and deleted VIPs in the meantime. */
   startLeading(): void {
     this.#vacantSince.clear();
   }
 
-  /** Call periodically, and before every activation, so that no VIP comes and goes unnoticed. Leader only. */
+  /** Proposes reclaims. The leader calls it periodically, and before every activation so that it misses no VIP. */
   check(): void {
     const { state, hostIndex, propose } = this.#options;
     const stranded = state.strandedRanges();
     for (const vip of this.#vacantSince.keys()) if (!stranded.has(vip)) this.#vacantSince.delete(vip);
-    if (!state.isWhole) return; // a VIP may be gone by an entry that `appliedIndex` does not include yet
+    if (!state.isWhole) return; // a partly applied entry, beyond `appliedIndex`, may have deleted a VIP
     const vips = [...stranded].flatMap(([vip, owners]) => {
       const since = this.#vacantSince.get(vip) ?? state.appliedIndex;
       this.#vacantSince.set(vip, since);

@@ -1,6 +1,6 @@
 /**
- * Gives each pool the active member that it had before a restore (`state/restored-pools.ts`). The leader takes the
- * terms that hosts declare, one after the other:
+ * Gives each pool the active member that it had before a restore (`state/restored-pools.ts`). The leader processes the
+ * terms (epoch and active member of a pool) that hosts declare, one at a time:
  *
  *     hello with terms --> adopt-term --> this stage --> the member is active --> register-host --> view, leases
  *
@@ -8,10 +8,10 @@
  *      Managers may meanwhile have begun terms of their own, with the same epochs.
  * (T2) The snapshot may say that this member is down, as a standby is. The term is newer than that, so the member
  *      counts as up until its own host reports.
- * (T3) Nobody has served in a fenced pool that waits. Its member therefore starts afresh with the hello of its own
- *      host, even if that host was taken for dead before.
+ * (T3) No member has served in a fenced pool that waits. The declared member therefore becomes active again with the
+ *      hello of its own host, even if that host was considered dead before.
  * (T4) Below `LEVEL_OF.restoredTerms` a fenced pool adopts no term, and is switched instead. Its epoch then rises only
- *      by one, and it fails over while it waits. Only this leader knows the declared term, which the next may lose.
+ *      by one, and it fails over while it waits. The declared term is only in this leader's memory.
  */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { type ActiveTerm, isLaterTerm } from "../../lib/dataplane/member-facts.js";
@@ -42,7 +42,7 @@ export class RestoredTerms {
   readonly #options: RestoredTermsOptions;
   /** Latest known term of each pool from before the restore (T1). */
   #latest = new Map<PoolId, ActiveTerm>();
-  /** Last declaration of each pool that is under way. A host has at most one for each pool and stream. */
+  /** Promise of each pool's last pending declaration. A host has at most one for each pool and stream. */
   readonly #last = new Map<PoolId, Promise<unknown>>();
 
   constructor(options: RestoredTermsOptions) {
@@ -53,12 +53,12 @@ export class RestoredTerms {
     this.#latest = new Map(this.#options.state.activeMembers().map((active) => [active.poolId, active]));
   }
 
-  /** True for a term from a hello. Hosts report other terms only when they have registered. */
+  /** True if the term comes from a host's hello after a restore. Hosts report other terms only once registered. */
   isDeclaration({ hostId, poolId }: Declaration): boolean {
     return this.#options.state.restoredPool(poolId)?.missing.includes(hostId) === true;
   }
 
-  /** Resolves when the pool has followed the declaration, if it must. After a failure the host declares it again. */
+  /** Adopts the declared term if needed, after the pool's earlier ones. After a failure the host declares it again. */
   async declare(declaration: Declaration): Promise<CommandResult> {
     const { poolId } = declaration;
     const followed = (this.#last.get(poolId) ?? Promise.resolve()).then(() => this.#follow(declaration));
@@ -75,7 +75,7 @@ export class RestoredTerms {
     if (pool === null || !pool.missing.includes(hostId)) return null;
     const known = this.#latest.get(poolId) ?? NO_TERM;
     const active = state.activeMember(poolId) ?? NO_TERM;
-    // In an available pool the restored Managers' own terms have had clients, so a higher epoch of theirs stands.
+    // In an available pool, members chosen since the restore have served clients, so their higher epoch wins.
     const isOutdated = !pool.isFenced && declaration.epoch < active.epoch;
     const isLater = !isOutdated && isLaterTerm(declaration, known); // (T1)
     const isBack = pool.isFenced && pool.hostOf.get(known.dipId) === hostId; // (T3)
@@ -111,7 +111,7 @@ export class RestoredTerms {
       yield { kind: "switch-pool", tenant: ref.tenant, name: ref.name, dip: dip.address }; // (T4)
   }
 
-  /** (T2) */
+  /** (T2) Yields the commands that mark the member's host as alive and the member as healthy. */
   *#assumeUp(hostId: HostId, { poolId, dipId }: Declaration): Generator<Command> {
     const { state } = this.#options;
     const host = state.host(hostId);

@@ -1,8 +1,9 @@
 /**
  * Stage 3, route management: decides when MUXes begin to use a change of configuration. Host Agents must know new
  * endpoints before a MUX sends them packets, so every change has a second entry (`activate`). It is proposed
- * (S1) when all hosts concerned have acknowledged the first entry. They must also have probed its new members, or a
- * change that replaces all members would leave none that is up. Of several changes, it covers those that are ready.
+ * (S1) when all hosts concerned have acknowledged the first entry. They must also have health-checked its new members,
+ * or a change that replaces all members would leave none that is up. Of several changes, it covers those that are
+ * ready.
  * (S2) or 500 ms after the hosts could have acknowledged it, so that a dead host does not delay the others. Hosts see
  * only what every live MUX has in force (their views end at muxSafeIndex), so this time begins when no MUX lags behind
  * the change.
@@ -59,7 +60,7 @@ export class RouteManagement {
     this.#activate = options.activate;
   }
 
-  /** Call after every applied entry, acknowledgement of a host, and advance of muxSafeIndex. Leader only. */
+  /** Proposes due activations. The leader calls it after applied entries, hosts' acks and advances of muxSafeIndex. */
   consider(): void {
     const pending = this.#state.pendingActivation();
     if (pending === null) {
@@ -86,8 +87,8 @@ export class RouteManagement {
   }
 
   /**
-   * Returns the index that all hosts know. Below `fromIndex` the value is not exact, because the first host that knows
-   * less ends the search.
+   * Returns the highest index that all hosts have acknowledged and health-checked. Below `fromIndex` the value is not
+   * exact, because the first host below it ends the search.
    */
   #knownToAll({
     fromIndex,

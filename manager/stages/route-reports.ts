@@ -1,6 +1,6 @@
 /**
- * Gathers the hosts' reports of lost routes on the leader, and commits them as one command. A switch fails for many
- * hosts at once. One by one, the first report would move flows, or an active member, to hosts that are no better off.
+ * Gathers the hosts' reports of lost routes on the leader, and commits them as one command. A failed switch affects
+ * many hosts. Committed alone, the first report would move flows or an active member to hosts with the same fault.
  */
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { CommandOf } from "../state/commands/commands.js";

@@ -1,4 +1,4 @@
-/** A command on its way through the leader, with its deadline and the callback for its result. */
+/** A command submitted to the leader, with its deadline and the callback for its result. */
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { AnantaError } from "../../lib/core/errors.js";
 import type { StageEvent } from "../seda/stage.js";

@@ -5,7 +5,7 @@
 import type { HostId } from "../../lib/core/brands.js";
 import { BOTH_FORMATS, GRE_IN_UDP, TUNNEL_PORT } from "../../lib/packet/tunnel.js";
 
-/** Interval in ms of questions to a host that MUXes do not reach. */
+/** Interval in ms of liveness requests to a host that MUXes do not reach. */
 const ASK_MS = 500;
 /** Age in ms at which an answer of the host, or a report on it, is outdated. */
 const FRESH_MS = 2_000;
@@ -13,9 +13,9 @@ const FRESH_MS = 2_000;
 /** Reports of the MUXes that get no answer from a host. */
 export interface Complaint {
   readonly muxes: readonly string[];
-  /** Sum of the formats of the tunnel that they have tried. */
+  /** Bit mask of the tunnel formats that these MUXes have tried. */
   readonly formats: number;
-  /** True if all of them get some answers. */
+  /** True if each of these MUXes gets answers to some of its probes. */
   readonly isLossy: boolean;
   /** Time in ms for which the complaint must last before it is shown. */
   readonly patienceMs: number;
@@ -41,7 +41,7 @@ export class UnreachedHosts {
     this.#hosts.clear();
   }
 
-  /** `complaint` null: all MUXes reach the host. */
+  /** Records the MUXes' reports on a host. `complaint` is null if all MUXes reach it. */
   note(hostId: HostId, complaint: Complaint | null, nowMs: number): void {
     const known = this.#hosts.get(hostId);
     if (complaint === null) this.#hosts.delete(hostId);
@@ -56,7 +56,7 @@ export class UnreachedHosts {
     host.answers = { firstMs: series?.firstMs ?? nowMs, lastMs: nowMs };
   }
 
-  /** Returns the hosts to ask at this moment, and forgets those on which nobody reports. */
+  /** Returns the hosts that are due for a liveness request, and deletes those without a recent report. */
   due(nowMs: number): readonly HostId[] {
     const due: HostId[] = [];
     for (const [hostId, host] of this.#hosts) {

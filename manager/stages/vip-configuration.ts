@@ -3,7 +3,7 @@
  * its tables hold, because the log does not check this (`state/apply/host-endpoints`). Two changes at a time are not
  * checked together.
  *
- * A copy of a request that is on its way to the log goes there as well. Its answer is that of the first one.
+ * A retry of a request that is already proposed is proposed too, unchecked. It gets the first one's answer.
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { StateMachine } from "../state/state-machine.js";

@@ -12,8 +12,8 @@
  *
  * A replica whose own process has waited for the processor for more than 1 s of the last 10 is *starved*. It would lead
  * no better, and the leader probably waits longer, because it has more work. It tolerates three times the excess, up to
- * 8 s. A single pause, as of a migrated VM, is no load: a wait counts for at most a timeout more than the earlier ones
- * together.
+ * 8 s. A single pause, such as a VM migration, is not load: one wait counts for at most the sum of the earlier waits
+ * plus one timeout.
  *
  * An election needs two disk writes and a round trip, which may take longer than any of these timeouts. A replica that
  * knows of an election therefore allows it some time before it begins the next one: three of its own writes, and a
@@ -31,7 +31,7 @@ export interface Slowness {
   backoffTicks: number;
   /** Sum of this process's recent waits for the processor. It decays. */
   waitedTicks: number;
-  /** Time since a leader or a quorum was heard, or the term began. Unlike the others, it includes those waits. */
+  /** Ticks since the last message of a leader or quorum, or the term's start. Includes waits for the processor. */
   unheardTicks: number;
   /** Durations of the last two writes. */
   writeTicks: readonly [number, number];
@@ -53,27 +53,24 @@ const EXTENDED_TIMEOUT_MAX = 3;
 /** The longest silence decays to a third after this many of the longest configured timeouts: 10 s. */
 const FORGET_TIMEOUTS = 40;
 
-/** Waits that make no replica starved, in the longest configured timeouts: 1 s. A start or a burst causes as many. */
+/** Total processor wait that is normal in a start or a burst, in longest configured timeouts: 1 s. */
 const USUAL_WAITS_TIMEOUTS = 4;
-/** A starved replica tolerates this multiple of the excess, up to so many of the longest configured timeouts: 8 s. */
+/** A starved replica tolerates a silence of 3 times its excess wait, up to 32 longest configured timeouts: 8 s. */
 const STARVED_MARGIN = 3;
 const STARVED_TIMEOUTS = 32;
 
 /** Upper bound of all other extensions, as a multiple of the longest configured timeout: 5 s. */
 const SLOWEST_TIMEOUTS = 20;
-/** An election is allowed the time of so many writes: the candidate's, a voter's, and one that was in progress. */
+/** Number of disk writes that an election needs time for: the candidate's, a voter's, and one in progress. */
 const WRITES_PER_ELECTION = 3;
 
 const slowestTicks = (s: Replica): number => SLOWEST_TIMEOUTS * s.config.electionTimeoutMaxTicks;
 
-/** A follower's longer silence has another cause, such as a partition. A leader would have stepped down in it. */
+/** Limit of the extended timeout. Lower for a follower: a longer silence has another cause, such as a partition. */
 const timeoutMaxTicks = (s: Replica): number =>
   s.role.kind === "leader" ? slowestTicks(s) : EXTENDED_TIMEOUT_MAX * s.config.electionTimeoutMinTicks;
 
-/**
- * Records that a leader, or for a leader its quorum, was heard again after `silenceTicks` active ticks beyond an
- * announced pause.
- */
+/** Records a message of the leader (on a leader: of a quorum), `silenceTicks` after any announced pause ended. */
 export function silenceEnded(s: Replica, silenceTicks: number, pauseTicks = 0): void {
   const { slowness } = s;
   const kept = Math.max(0, 1 - (silenceTicks + pauseTicks) / (FORGET_TIMEOUTS * s.config.electionTimeoutMaxTicks));
@@ -91,7 +88,7 @@ export function timePassed(s: Replica, elapsedTicks: number, lateTicks: number):
   s.slowness.waitedTicks = before + Math.min(lateTicks, before + s.config.electionTimeoutMinTicks);
 }
 
-/** Delay that this replica expects of others, because it waits for the processor itself. */
+/** Delay in ticks to expect of other replicas, estimated from this process's own waits for the processor. */
 export function starvedTicks({ slowness, config }: Replica): number {
   const excessTicks = Math.max(0, slowness.waitedTicks - USUAL_WAITS_TIMEOUTS * config.electionTimeoutMaxTicks);
   return Math.min(Math.floor(STARVED_MARGIN * excessTicks), STARVED_TIMEOUTS * config.electionTimeoutMaxTicks);
@@ -102,7 +99,7 @@ export function timeoutExtensionTicks(s: Replica): number {
   const { longestSilenceTicks, backoffTicks } = s.slowness;
   const tolerated = Math.min(Math.ceil(MARGIN * longestSilenceTicks), timeoutMaxTicks(s));
   const forFirstRound = s.role.kind === "leader" ? Math.floor(backoffTicks) : 0;
-  // Active ticks pass slowly in a starved process, so its patience ends by the real time.
+  // Active ticks pass slowly in a starved process, so this extension expires by real time.
   const starved = s.slowness.unheardTicks < starvedTicks(s) ? starvedTicks(s) : 0;
   return Math.max(forFirstRound, Math.max(tolerated, starved) - s.config.electionTimeoutMinTicks);
 }
@@ -111,7 +108,7 @@ export function writeEnded({ slowness }: Replica, ticks: number): void {
   slowness.writeTicks = [slowness.writeTicks[1], ticks];
 }
 
-/** Time for the writes of an election. One slow write is a stall, and two are the speed of the disk. */
+/** Ticks for the disk writes of an election. Uses the faster of the last two writes, to ignore a single stall. */
 export const writesTicks = (s: Replica): number =>
   Math.min(slowestTicks(s), WRITES_PER_ELECTION * Math.min(...s.slowness.writeTicks));
 

@@ -15,10 +15,10 @@
  * had time to become a candidate. Otherwise two nodes could win their pre-votes together, and with an even number of
  * live voters the votes could split, which costs a timeout.
  * (E6) With slow disks or links, a replica lets an election finish before it begins the next one (adaptive-timeout.ts).
- * (E7) A replica that may have been set back may lack entries that it acknowledged. Until it has caught up, its vote
- * counts only if all voters grant theirs: the winner then has every entry that any of them has.
- * (E8) A replica that has lost its vote campaigns until it knows that this is committed (dissertation §4.2.2). It may
- * alone have that entry, and the others then need its vote, which it refuses to their shorter logs.
+ * (E7) A replica whose disk may have been rolled back may lack entries that it acknowledged. Until it has caught up,
+ * its vote counts only if all voters grant theirs: the winner then has every entry that any of them has.
+ * (E8) A replica removed from the voters campaigns until it knows that its removal is committed (dissertation §4.2.2).
+ * If only it has that entry, the others need its vote, which it refuses because their logs are shorter.
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { NodeId, Term } from "../../../lib/core/brands.js";
@@ -52,7 +52,7 @@ function raiseTerm(s: State, term: Term): void {
   s.slowness.unheardTicks = 0;
 }
 
-/** (E6) */
+/** (E6) True while the current election has time left, so that no new one may start. */
 export const electionIsUnderWay = (s: State): boolean =>
   s.election !== null && s.activeTick - s.election.since < electionTicks(s);
 
@@ -97,7 +97,7 @@ export function leaderHeard(s: State, leader: NodeId, pauseTicks = 0): void {
 
 const doubtOf = (s: State): { readonly isDoubtful?: true } => (s.doubt === null ? {} : { isDoubtful: true });
 
-/** (E7) */
+/** (E7) Counts the votes. A win that needs a possibly rolled-back voter must be unanimous. */
 function outcomeOf(s: State, { votes, doubtful }: PreCandidateRole | CandidateRole): VoteOutcome {
   const outcome = voteOutcome(s.membership, votes);
   if (outcome !== "won") return outcome;
@@ -106,7 +106,7 @@ function outcomeOf(s: State, { votes, doubtful }: PreCandidateRole | CandidateRo
   return isUnanimous || voteOutcome(s.membership, sure) === "won" ? "won" : "pending";
 }
 
-/** (E8) */
+/** (E8) True if this replica is a voter in the newest or in the committed membership. */
 const mayBeVoter = (s: State): boolean =>
   isVoter(s.membership, s.id) || isVoter(s.memberships.at(s.log.commitIndex), s.id);
 
@@ -244,7 +244,7 @@ export function handlePreVoteRequest(s: State, m: PreVoteRequest): void {
     ...(granted ? {} : { reason: refusal(s, { fresh, upToDate, free }) }),
   });
   if (granted) s.preVoteGranted = { to: m.from, term: m.term, at: s.activeTick };
-  // Only the first grant counts for (E6): a node that asks for ever and cannot win must not hold back this one.
+  // Only the first grant starts the wait of (E6), or a node that cannot win could delay this one for ever.
   if (granted && s.election === null) s.election = { term: m.term, since: s.activeTick };
   // A refusal carries this node's term, from which a pre-candidate that is behind learns the current one.
   send(s, m.from, { kind: "pre-vote-response", from: s.id, term: granted ? m.term : s.term, granted, ...doubtOf(s) });
@@ -278,7 +278,7 @@ export function answerHeldPreVotes(s: State): void {
   for (const { request, since } of held) {
     if (request.term <= s.term || s.activeTick - since >= s.config.electionTimeoutMinTicks)
       s.heldPreVotes.delete(request.from);
-    // after the first grant (E5) applies to the rest
+    // once one request is granted, (E5) delays the remaining ones
     else if (!fresh && !isTaken(s, request)) handlePreVoteRequest(s, request);
   }
 }

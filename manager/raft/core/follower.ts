@@ -1,5 +1,5 @@
 /**
- * The follower's part: it handles appends, heartbeats and snapshots of the current leader (Raft §5.3, §7).
+ * The follower's side of replication: handles the current leader's appends, heartbeats and snapshots (Raft §5.3, §7).
  *
  * (F1) An acknowledgement means "durable up to here", so it waits for the storage batch.
  * (F2) A late or repeated append never removes entries that match. Only a real conflict truncates the log.
@@ -43,7 +43,7 @@ function commitTo(s: State, index: LogIndex): void {
   if (s.log.commitTo(index)) note(s, "debug", "committed", { index, term: s.term });
 }
 
-/** (F4) Throws STORAGE_DAMAGED. */
+/** (F4) Throws STORAGE_DAMAGED if the leader's entry contradicts a committed one, or one of the same term. */
 function checkAgreement(s: State, leader: NodeId, index: LogIndex, term: Term, fingerprint?: number): void {
   const own = s.log.entryAt(index);
   const isSameTerm = (s.log.termAt(index) ?? term) === term;
@@ -123,7 +123,7 @@ export function handleHeartbeat(s: State, m: Heartbeat): void {
   }
 }
 
-/** Makes a snapshot whose chunks were received the state, unless the log already includes it. */
+/** Installs a completely received snapshot, unless the log already includes it. */
 export function handleInstallSnapshot(s: State, m: InstallSnapshot): void {
   leaderHeard(s, m.from);
   const { index, term } = m.snapshot;

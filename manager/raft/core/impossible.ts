@@ -1,6 +1,6 @@
 /**
  * Recognizes messages that no correct replica sends. The core drops them before they have any effect, so that its
- * assertions check this replica and not its peers. They come from a defect, or from a replica that was set back.
+ * assertions check this replica and not its peers. They come from a defect, or a replica with a rolled-back disk.
  */
 import type { AppendRequest, Message } from "./messages.js";
 import { hardStateSettled, type State } from "./state.js";
@@ -8,7 +8,7 @@ import { hardStateSettled, type State } from "./state.js";
 /** Maximum rise of the term by one message: 20 years of elections. Larger steps could use up the safe integers. */
 const TERM_STEP_MAX = 2 ** 32;
 
-/** Returns the reason why the message is impossible, or null. Messages of older terms are judged by their form only. */
+/** Returns why the message is impossible, or null. For a message of an older term, only its structure is checked. */
 export function whyImpossible(s: State, m: Message): string | null {
   if (m.term - s.term > TERM_STEP_MAX) return "its term is out of reach";
   switch (m.kind) {
@@ -23,7 +23,7 @@ export function whyImpossible(s: State, m: Message): string | null {
       return isForUs && m.matchIndex > s.log.lastIndex ? "it acknowledges entries that the leader lacks" : null;
     }
     case "vote-response": {
-      // A candidate asks only when its own vote is durable.
+      // A candidate requests votes only after its own vote is durable.
       const isEarly = m.term === s.term && s.role.kind === "candidate" && !hardStateSettled(s);
       return isEarly && m.granted ? "it grants a vote that was not requested" : null;
     }
@@ -34,7 +34,7 @@ export function whyImpossible(s: State, m: Message): string | null {
 
 const NO_PLACE = "it names an entry that its sender cannot have";
 
-/** Election Safety (Raft §5.2). */
+/** Detects a second leader in the current term, which violates Election Safety (Raft §5.2). */
 const secondLeader = (s: State, m: Message): string | null =>
   m.term === s.term && s.leader !== null && s.leader !== m.from ? "its term has another leader" : null;
 

@@ -30,7 +30,7 @@ export function leaderTick(s: State, leader: LeaderRole): void {
   if (leader.heartbeatElapsed >= s.config.heartbeatTicks) startRound(s, leader);
 }
 
-/** Counts the time in which heartbeats pass and entries do not. The driver acts on it (`../fitness.ts`). */
+/** Counts the ticks in which heartbeats are answered but entries are not stored. `../fitness.ts` uses them. */
 function countStalls(s: State, leader: LeaderRole): void {
   const { commitIndex, handedIndex } = s.log;
   if (commitIndex < handedIndex) leader.stalledTicks++;

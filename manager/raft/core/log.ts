@@ -153,10 +153,7 @@ export class RaftLog {
     return true;
   }
 
-  /**
-   * Takes entries that are committed and not yet applied: at least one if there is any, then up to `bytesMax`. The
-   * caller applies them.
-   */
+  /** Returns the next committed entries for the caller to apply: up to `bytesMax`, but at least one if there is any. */
   takeCommitted(bytesMax: number): readonly Entry[] {
     const first = this.#applied - this.#baseIndex;
     const end = this.#commit - this.#baseIndex;
@@ -210,8 +207,8 @@ export class RaftLog {
     this.#commit = index;
     this.#applied = index;
     this.#handed = index;
-    // Becomes stable together with the batch that has the snapshot. A batch of the old log that is still being written
-    // must not change it.
+    // The snapshot becomes durable with its storage batch. A batch of the old log that is still being written must not
+    // change the stable index.
     this.#stable = index;
     if (this.#inFlight !== null) this.#inFlight = index;
   }

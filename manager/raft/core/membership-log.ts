@@ -2,7 +2,7 @@
  * Memberships in the log, by the index of their entries. The newest one applies from the moment it is in the log,
  * committed or not (dissertation §4.1), and no longer applies when its entry is truncated.
  *
- * (K1) The first element is committed or belongs to the founders. On a leader at most one element after it is
+ * (K1) The first element is committed or is the initial membership. On a leader at most one element after it is
  * uncommitted.
  */
 import { assert } from "../../../lib/core/assert.js";
@@ -18,7 +18,7 @@ export class MembershipLog {
   /** Ascending by index; never empty. */
   #held: Held[];
 
-  /** `index` is 0 for the founders, otherwise that of a snapshot. */
+  /** `index` is 0 for the initial membership, otherwise the index of the snapshot that holds `membership`. */
   constructor(index: LogIndex, membership: Membership) {
     this.#held = [{ index, membership }];
   }
@@ -27,7 +27,7 @@ export class MembershipLog {
     return this.#last.membership;
   }
 
-  /** Index of the entry with the current membership; 0 for the founders. */
+  /** Index of the entry with the current membership; 0 for the initial membership. */
   get inForceIndex(): LogIndex {
     return this.#last.index as LogIndex;
   }

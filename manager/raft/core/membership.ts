@@ -16,15 +16,15 @@ import { assert, assertNever } from "../../../lib/core/assert.js";
 import type { NodeId } from "../../../lib/core/brands.js";
 import type { Member, Membership } from "./types.js";
 
-/** Maximum number of voters, also for the founders. More voters make every commit slower and hardly improve safety. */
+/** Maximum number of voters, also at bootstrap. More voters make every commit slower and hardly improve safety. */
 export const VOTERS_MAX = 9;
 export const LEARNERS_MAX = 9;
 
 export type MembershipChange =
   | { readonly kind: "add-learner"; readonly member: Omit<Member, "folder"> }
-  /** Records the learner's data folder, which was reported for the first time. */
+  /** Records the identity of a learner's data folder, when the learner first reports it. */
   | { readonly kind: "name-folder"; readonly id: NodeId; readonly folder: string }
-  /** Records other addresses of a member. */
+  /** Records a member's new addresses. */
   | { readonly kind: "move"; readonly member: Omit<Member, "folder"> }
   | { readonly kind: "promote"; readonly id: NodeId; readonly replacing: NodeId | null }
   | { readonly kind: "set-voters"; readonly voters: readonly NodeId[] }

@@ -30,7 +30,7 @@ export interface PreVoteRequest extends Common {
 export interface PreVoteResponse extends Common {
   readonly kind: "pre-vote-response";
   readonly granted: boolean;
-  /** True if the voter may have been set back (election.ts, E7). */
+  /** True if the voter's disk may have been rolled back (election.ts, E7). */
   readonly isDoubtful?: true;
 }
 
@@ -48,7 +48,7 @@ export interface VoteRequest extends Common {
 export interface VoteResponse extends Common {
   readonly kind: "vote-response";
   readonly granted: boolean;
-  /** True if the voter may have been set back (election.ts, E7). */
+  /** True if the voter's disk may have been rolled back (election.ts, E7). */
   readonly isDoubtful?: true;
 }
 
@@ -72,7 +72,7 @@ export interface AppendResponse extends Common {
   readonly kind: "append-response";
   /** Everything up to this index is durable and equals the leader's log of that term. */
   readonly matchIndex: LogIndex;
-  /** False when this replica lost its hard state. Its answer then counts towards no quorum. */
+  /** False if the sender has lost its term and vote. Its answer then counts towards no quorum. */
   readonly counts: boolean;
 }
 
@@ -107,7 +107,7 @@ export interface HeartbeatResponse extends Common {
   /** The answered round; 0 when the message only informs a former leader of a higher term. */
   readonly round: number;
   readonly counts: boolean;
-  /** True if the follower lacks entries that it has acknowledged: its machine was set back while it ran. */
+  /** True if the follower lacks entries that it has acknowledged: its VM was reverted while it ran. */
   readonly hasLostEntries?: true;
   /** Number of ticks for which the follower grants no vote from now on (read-index.ts, Q5); absent: 0. */
   readonly promisedTicks?: number;

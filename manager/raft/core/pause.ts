@@ -1,11 +1,11 @@
 /**
  * Pauses of an idle leader. A leader that has had nothing to do for some time announces a pause with each heartbeat
  * round. Followers add it to their election timeout, and the leader delays its next round by it. Any work ends the
- * pauses. A leader that hangs in a pause is replaced later by at most that pause; a killed one as early as ever.
+ * pauses. A pause delays the replacement of a hung leader by at most its length, and that of a killed one not at all.
  *
  * (Z1) The leader pauses only after every peer has answered the round that announced the pause. A lost heartbeat is
  * therefore repeated in time, and a cluster with a silent member does not pause.
- * (Z2) No message shortens a pause that a follower has heard of, because messages may overtake each other.
+ * (Z2) No message shortens a pause that was announced to a follower, because messages may overtake each other.
  * (Z3) A pause only lengthens timeouts and the refusal of votes, so leases stay valid.
  */
 import type { Progress } from "./progress.js";
@@ -30,7 +30,7 @@ export function beginPause(s: State, leader: LeaderRole): void {
   leader.pausedUntilTick = s.tick - leader.heartbeatElapsed;
 }
 
-/** Notes that a leader has work. Its next round comes within the usual interval. */
+/** Ends a leader's idle pause, so that its next heartbeat round comes within the usual interval. */
 export function noteWork(s: State): void {
   if (s.role.kind !== "leader") return;
   s.role.busyTick = s.activeTick;

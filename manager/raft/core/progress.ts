@@ -33,7 +33,7 @@ export class Progress {
   sentCommitIndex: LogIndex = asIndex(0);
   /** Highest heartbeat round that the peer answered. */
   ackedRound = 0;
-  /** Core tick of its last answer of any kind; null: none yet. */
+  /** Core tick of the peer's last answer of any kind; null: none yet. */
   lastHeardTick: number | null = null;
   /** Core tick until which the peer has promised to grant no vote (read-index.ts, Q5). */
   promisedUntilTick = 0;

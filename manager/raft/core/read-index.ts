@@ -10,8 +10,9 @@
  * (Q4) A lease answers without a round (dissertation §6.4.1): only if leases are enabled, only after the no-op is
  * committed, never once a successor was told to start an election, and only by ticks that include pauses of the
  * process.
- * (Q5) A lease rests on promises, and not on the leader's settings. A follower with leases promises with each answer to
- * grant no vote for `PROMISE_TICKS`. Every process keeps that promise after its start, whatever its settings are now.
+ * (Q5) A lease depends on the followers' promises, not on the leader's settings. A follower with leases promises with
+ * each answer to grant no vote for `PROMISE_TICKS`. Every process keeps that promise after its start, whatever its
+ * settings are now.
  */
 import type { LogIndex, NodeId } from "../../../lib/core/brands.js";
 import type { ReadRequest, ReadResponse } from "./messages.js";
@@ -19,10 +20,10 @@ import { reachedByQuorum } from "./quorum.js";
 import { note, send, type LeaderRole, type PendingRead, type State } from "./state.js";
 import type { ReadId } from "./types.js";
 
-/** (Q5) Length of a promise: the shortest election timeout that can be set. Later releases must not shorten it. */
+/** (Q5) Ticks for which a follower promises not to vote: the lowest configurable election timeout. Never reduce it. */
 export const PROMISE_TICKS = 10;
 
-/** (Q5) Makes the promise for the answer to a heartbeat, if this replica uses leases. */
+/** (Q5) With read leases, promises not to vote for some ticks. Returns the field for the heartbeat response. */
 export function promise(s: State): { readonly promisedTicks?: number } {
   if (s.config.leaseMarginTicks === null) return {};
   const promisedTicks = Math.min(PROMISE_TICKS, s.config.electionTimeoutMinTicks);
@@ -62,7 +63,7 @@ export function askForReads(s: State): void {
   if (reads.asked !== null) {
     const timeoutTicks = Math.max(s.config.electionTimeoutMinTicks, reads.patienceTicks);
     const isLate = s.activeTick - reads.asked.activeTick >= timeoutTicks;
-    // The answer to an earlier request does not count (Q3), so a distant leader needs more time for each.
+    // A late answer to an earlier request is ignored (Q3), so the timeout doubles to allow for a distant leader.
     if (isLate) reads.patienceTicks = Math.min(2 * timeoutTicks, READ_TIMEOUTS_MAX * s.config.electionTimeoutMaxTicks);
     if (isLate || reads.asked.leader !== s.leader || reads.asked.term !== s.term) forgetAskedRead(s);
   }
@@ -90,7 +91,7 @@ export function admitEarlyReads(s: State, leader: LeaderRole): void {
   leader.earlyReads = [];
 }
 
-/** (Q4) Answers by the lease if it is valid. The driver has just reported the elapsed time. */
+/** (Q4) Answers waiting reads without a round if the lease is valid. The driver has just updated the time. */
 export function answerByLease(s: State, leader: LeaderRole): void {
   if (leader.nextReads.length === 0 || !holdsLease(s, leader)) return;
   const reads = leader.nextReads;

@@ -15,7 +15,7 @@
  * (V4) A change that the currently responding voters could not commit is refused, so that a typing error does not cost
  * the quorum.
  * (V5) A learner becomes a voter only when it has stored the membership that names its folder. Without that entry it
- * grants no vote, and in the joint membership no leader that could send it is elected without that vote.
+ * grants no vote. The joint membership may need that vote to elect a leader that could send the entry.
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { becomeFollower } from "./election.js";
@@ -59,7 +59,7 @@ const notReady = (reason: string): ChangeMembershipResult => ({ kind: "not-ready
 function promotionObstacle(s: State, leader: LeaderRole, id: Progress["id"]): string | null {
   const peer = leader.peers.get(id);
   if (peer === undefined || !isHeard(s, peer)) return `node ${id} does not answer`;
-  // The folder of a founder never gets a name. Its vote counts without one, unlike that of a replica that has joined.
+  // A replica that joined counts only once the log identifies its data folder. Initial members need no such entry.
   if (!peer.counts && s.membership.members.some((member) => member.id === id && member.folder === "")) {
     return `node ${id}'s data folder is not known yet`;
   }

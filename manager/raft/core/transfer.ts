@@ -45,8 +45,8 @@ export function startTransfer(s: State, target: NodeId): TransferResult {
 }
 
 /**
- * Lets a voter take over without the entries that this leader cannot send to it. They are not committed if it can win.
- * Returns false, and does nothing, if too many voters have longer logs.
+ * Tells a voter to start an election although it lacks entries that this leader cannot send. If it can win, those
+ * entries are uncommitted. Returns false, and does nothing, if too many voters have longer logs.
  */
 export function yieldTo(s: State, target: NodeId): boolean {
   const leader = s.role;

@@ -32,7 +32,7 @@ export interface Membership {
   readonly learners: readonly NodeId[];
   /** Addresses, one item for each id above, ascending. The core only stores them. */
   readonly members: readonly Member[];
-  /** Ids of former members. They are never used again, because their promises would be lost with their disk. */
+  /** Ids of former members. They are never used again, because their votes are lost with their disks. */
   readonly removed: readonly NodeId[];
 }
 
@@ -45,7 +45,7 @@ export interface Member {
   readonly service: string;
   /**
    * Identity of the data folder of a replica that joined later. Empty for founders, and until the replica has reported
-   * it. A node with another folder has lost its promises and does not vote (`until-named`).
+   * it. A node with another folder has lost its stored votes and does not vote (`until-named`).
    */
   readonly folder: string;
 }
@@ -66,7 +66,7 @@ export interface SnapshotMeta {
  *   committed.
  * - `until-named`: it joined with an empty folder. It takes part once the current membership names that folder, so that
  *   a replica whose disk was erased does not return under its old id.
- * - `never`: term and vote are lost. It may have promised anything, so none of its answers count towards a quorum.
+ * - `never`: term and vote are lost. It may have voted in any term, so none of its answers count towards a quorum.
  */
 export type VotingRight =
   | { readonly kind: "full" }
@@ -94,7 +94,7 @@ export type Observe = (
 
 export interface CoreConfig {
   readonly id: NodeId;
-  /** Membership of the founders, valid until the log or a snapshot has another. */
+  /** Initial membership, valid until the log or a snapshot has another. */
   readonly membership: Membership;
   /**
    * Range [min, max) in ticks of the random election timeout. A leader is *fresh* for `min` ticks after its last
@@ -133,7 +133,7 @@ export interface CoreConfig {
 export interface InitialState {
   /** Reason why this state may be older than what the replica has acknowledged (election.ts, E7). */
   readonly doubt?: string | null;
-  /** Number of ticks for which a promise of a former process may still hold (read-index.ts, Q5). Default 0. */
+  /** Ticks for which the previous process's promise not to vote may still apply (read-index.ts, Q5). Default 0. */
   readonly promisedTicks?: number;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;

@@ -7,7 +7,7 @@ import type { StoredSnapshot } from "./storage.js";
 
 export const STORAGE_FORMAT = 2;
 
-/** Owner of the folder, and its history. */
+/** Cluster and node that own the data folder, and any loss or damage that it has had. */
 export interface Meta {
   readonly format: typeof STORAGE_FORMAT;
   readonly clusterId: string;
@@ -19,18 +19,16 @@ export interface Meta {
   readonly damage: string | null;
   /** Identity of a folder that joined a running cluster; empty for a founder's. */
   readonly folder: string;
-  /**
-   * Identity of the file with term and vote when this folder was last known to be current; absent: not recorded yet.
-   */
+  /** File identity of the hard-state file, to detect a copied data folder; absent: not recorded yet. */
   readonly place?: string;
 }
 
 /**
- * Included in every batch that changes log or snapshot. Together with the mark in the hard-state file it reveals a log
- * that lost its end.
+ * End of the log, written with every batch that changes log or snapshot. Together with the mark in the hard-state file
+ * it reveals a log that lost its end.
  */
 export interface Tail {
-  /** Number of those batches. */
+  /** Number of batches that have changed log or snapshot. */
   readonly sequence: number;
   /** Last index of the last block, also when that block is compacted away. */
   readonly lastIndex: LogIndex;

@@ -93,7 +93,7 @@ export class HardStateFile {
     return this.#hardState.unused;
   }
 
-  /** Harmless findings for the log. */
+  /** Harmless problems found when the file was opened, as log messages. */
   get findings(): readonly string[] {
     const findings: string[] = [];
     const why = "cannot be read (an interrupted write, or damage); the other one is valid";

@@ -81,7 +81,7 @@ export class LevelStorage implements RaftStorage {
   readonly #options: LevelStorageOptions;
   readonly #watch: WriteWatch;
   #opened: Opened | null = null;
-  /** (D2) */
+  /** (D2) Settles when the last queued batch has ended. */
   #lastBatch: Promise<unknown> = Promise.resolve();
   #marking: Promise<void> = Promise.resolve();
   #markTimer: Timer | null = null;
@@ -267,7 +267,7 @@ export class LevelStorage implements RaftStorage {
     return this.#opened;
   }
 
-  /** (D2) */
+  /** (D2) Runs `work` after all earlier batches. */
   #inOrder(work: (opened: Opened) => Promise<void>): Promise<void> {
     const done = this.#lastBatch.then(() => this.#orFail(work));
     this.#lastBatch = done.catch(() => undefined); // the next batch checks `#failure`

@@ -26,7 +26,7 @@ export interface FoundBlocks {
   readonly blocks: BlockInfo[];
   commitIndex: LogIndex;
   damage: string | null;
-  /** Harmless finding for the log, or null. */
+  /** Harmless problem that was found, as a log message; null: none. */
   finding: string | null;
   /** Keys to delete. */
   readonly cut: Uint8Array[];

@@ -1,7 +1,7 @@
 /**
  * Reads term and vote at start from the file's two slots and the store's copy.
  *
- * (O2) The newest generation among them is valid. File and copy are written in parallel, and a promise is sent only
+ * (O2) The newest generation among them is valid. File and copy are written in parallel, and a vote is sent only
  * when both are durable. A difference of one write is therefore an interrupted write. They are made equal before
  * anything else, because two interrupted writes in a row would look like a loss.
  */
@@ -10,11 +10,11 @@ import type { HardStateFile, StoredHardState } from "./hard-state-file.js";
 
 export interface JudgedHardState {
   readonly hardState: StoredHardState;
-  /** Reason why earlier promises are unknown. This node id then never votes again. Null: they are known. */
+  /** Reason why earlier votes are unknown, so that this node id may never vote again; null: they are known. */
   readonly lost: string | null;
   /** Reason why the store must have lost records, or null. */
   readonly damage: string | null;
-  /** Harmless finding for the log, or null. */
+  /** Harmless problem that was found, as a log message; null: none. */
   readonly finding: string | null;
 }
 

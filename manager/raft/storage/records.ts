@@ -91,6 +91,6 @@ export function decodeBlockRecord(record: Uint8Array): BlockRecord {
   };
 }
 
-/** (R1) */
+/** (R1) Returns a block's chain value: its CRC-32, continued from the previous block's chain value. */
 const chainOf = (record: Uint8Array, previousChain: number): number =>
   crc32(record.subarray(9), crc32(record.subarray(0, 1), previousChain));

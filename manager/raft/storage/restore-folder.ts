@@ -2,7 +2,7 @@
  * Creates the data folder of a new replica from a snapshot file, to start again a cluster that lost its quorum or was
  * moved. Every replica is restored from the same file, with the same members and the same new epoch.
  *
- *   1. The folder must be empty, so that no replica's promises are discarded.
+ *   1. The folder must be empty, so that no replica's votes or entries are discarded.
  *   2. Write term and vote (the snapshot's term, no vote), then the chunks, and read everything back.
  *   3. One batch turns it into a replica's folder.
  *
@@ -34,13 +34,13 @@ export interface RestoreOptions {
   /** All voters of the restored cluster, including this replica. */
   readonly voters: readonly Omit<Member, "folder">[];
   readonly file: SnapshotFile;
-  /** The log begins after this index, if that of the file is lower. All replicas need the same one. */
+  /** Minimum index of the restored snapshot, after which the log begins. Must be the same on all replicas. */
   readonly leastIndex?: number;
   /** Writes other parts of the folder, once it is known to hold no replica and before it becomes one. */
   readonly prepare?: () => Promise<void>;
 }
 
-/** Names in a replica's folder. */
+/** Names of the Raft store and the hard-state file in a replica's data folder. */
 const PARTS: readonly string[] = ["log", "hard-state"];
 
 /**
@@ -65,7 +65,7 @@ export async function restoreDataFolder(options: RestoreOptions): Promise<void> 
     await prepare?.();
     await writeFolder(options, membership);
   } catch (error) {
-    // If another process has locked the store, the files are its own.
+    // If another process has locked the store, the files belong to that process.
     if (AnantaError.from(error).code === "STORAGE_LOCKED") throw error;
     for (const name of PARTS) await disk.remove(`${folder}/${name}`).catch(() => undefined);
     throw error;
@@ -109,7 +109,7 @@ async function writeFolder(
   }
 }
 
-/** (F1), (F2) */
+/** (F1), (F2) Checks cluster, epoch and voters, and returns the membership of the restored cluster. */
 function restoredMembership(
   { facts }: SnapshotFile,
   owner: RestoreOptions["owner"],

@@ -42,7 +42,7 @@ export interface OpenedStorage {
   readonly commitIndex: LogIndex;
   /** `full` unless something was lost or damaged and not repaired since; `until-named` for a replica that joined. */
   readonly voting: VotingRight;
-  /** True if the folder is a copy of the one that was last used, and so may be old. `markRepaired` ends that. */
+  /** True if the folder is a copy of the one that was last used, and so may be old. `markRepaired` clears it. */
   readonly isCopy?: boolean;
   /** Identifies the data folder of a replica that joined a running cluster; empty for a founder's. */
   readonly folder: string;

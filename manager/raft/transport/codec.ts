@@ -157,7 +157,7 @@ const readId = ({ nonce, sequence }: ReadId): ReadId => ({ nonce, sequence });
 const unreadable = (why: string): AnantaError =>
   new AnantaError("INVALID_ARGUMENT", `A frame of a replica cannot be read: ${why}.`);
 
-/** (C3) */
+/** (C3) Throws INVALID_ARGUMENT unless the value is a safe integer and not negative. */
 function safeInteger(value: number): number {
   if (!Number.isSafeInteger(value) || value < 0) throw unreadable("a number is out of range");
   return value;

@@ -45,8 +45,8 @@ import {
 const PROTOCOL_VERSION = 1;
 
 /**
- * (P2) Time in ms without an answer after which a connection is replaced: long compared with any election timeout,
- * short compared with TCP's retransmission pauses after an interruption of a minute.
+ * (P2 of peer-lane.ts) Time in ms without an answer after which a connection is replaced: long compared with any
+ * election timeout, short compared with TCP's retransmission pauses after an interruption of a minute.
  */
 const SILENCE_MS = 2_000;
 
@@ -62,7 +62,7 @@ const OUTBOX: Readonly<Record<Lane, { readonly outboxMessagesMax: number; readon
 };
 
 const HOST_PORT = /^.+:\d{1,5}$/;
-/** Maximum number of visitors. Each needs two connections, and more than a few at once are not new members. */
+/** Maximum number of connected replicas that are not members. Each needs two connections; few join at once. */
 const VISITORS_MAX = 8;
 
 export interface GrpcTransportOptions {
@@ -381,7 +381,7 @@ export class GrpcTransport implements RaftTransport {
           } else if (peer.incoming.has(stream)) {
             peer.unansweredSinceMs = null;
             this.#listener.received(messageFromWire(frame.frame, peer.id));
-          } // otherwise it was given up already, see (T3)
+          } // otherwise the stream was already dropped, as one of the peer's earlier process (T3)
         } catch (error) {
           if (!(error instanceof AnantaError)) throw error;
           refuse(error);

@@ -9,12 +9,12 @@
  * sent.
  * (P2) A peer that does not answer is dialled on a new connection. TCP would retry the old one only many seconds after
  * an interruption ends, and does not notice soon that a machine lost its power.
- * Only while it is encrypting a connection it gets more time: with little processor time left on both sides, new
- * handshakes would prevent each other, and no leader could be elected.
+ * A TLS handshake in progress gets more time: if both sides are short of CPU, restarted handshakes would never finish,
+ * and no leader could be elected.
  * (P3) A peer that refuses this replica (another cluster or epoch, or removed) is tried again only every few seconds,
  * because only an operator can change that.
- * (P4) A peer whose process has ended is dialled ever more rarely, because it connects itself when it is back. Each
- * attempt costs processor time, which a small machine lacks after a death.
+ * (P4) A peer whose process has ended is dialled ever more rarely, because it connects by itself after a restart. Each
+ * attempt costs processor time, which a small server lacks during a failover.
  * (P5) Waiting messages are meant for one process. They are dropped when another process answers.
  * (P6) One attempt that got no welcome in time stays open beside the next ones, and the first welcome wins. A slow name
  * server or a distant peer needs a long attempt, and the end of an interruption is found soonest by short ones.
@@ -143,10 +143,7 @@ export class PeerLane {
     old.close();
   }
 
-  /**
-   * Ends the pause before the next attempt, also that of the connection: the peer has just connected to us, so it is
-   * alive.
-   */
+  /** Connects at once on a new channel, without any back-off: the peer has just connected to us, so it is alive. */
   dialNow(): void {
     if (this.#state.kind !== "waiting") return;
     this.#state.timer.cancel();
@@ -180,7 +177,7 @@ export class PeerLane {
     stream.send({ kind: "encoded", bytes: hello });
   }
 
-  /** (P6) */
+  /** (P6) Keeps a timed-out attempt open for `LONG_ATTEMPT_MS`, while new attempts use a new connection. */
   #keepAsLongAttempt(stream: LaneStream): void {
     const timer = this.#options.clock.setTimer(LONG_ATTEMPT_MS, () => this.#endLongAttempt());
     this.#longAttempt = { channel: this.#channel, stream, timer };
@@ -243,7 +240,7 @@ export class PeerLane {
     // After a working stream the first attempt is immediate. If it is refused, the process is dead; otherwise it was a
     // short network fault.
     const isDead = error?.facts["refused"] === true;
-    if (isDead) this.#channel.close(); // otherwise it would dial by itself
+    if (isDead) this.#channel.close(); // otherwise the channel would reconnect by itself
     this.#state = {
       kind: "waiting",
       timer: this.#options.clock.setTimer(this.#pauseMs(error, isDead), () => {

@@ -1,4 +1,4 @@
-/** Another replica as the transport knows it: the streams in both directions, and what they say of its process. */
+/** Transport state of another replica: the streams in both directions, and whether its process is alive. */
 import type { NodeId } from "../../../lib/core/brands.js";
 import type { MessageStream } from "../../../lib/runtime/env.js";
 import type { RaftFrame, WireWelcome } from "./methods.js";
@@ -10,21 +10,21 @@ export const LANES: readonly Lane[] = ["control", "bulk"];
 export class Peer {
   readonly id: NodeId;
   readonly address: string;
-  /** False for a visitor. */
+  /** False for a connected replica that is not in this replica's membership. */
   member: boolean;
   readonly lanes: Record<Lane, PeerLane>;
   /** Streams that the peer opened, with the boot id of its process. */
   readonly incoming = new Map<MessageStream<WireWelcome, RaftFrame>, string>();
   bootId: string | null = null;
-  /** Highest feature level that its build supports; null: not yet reported. */
+  /** Highest feature level that the peer's build supports; null: not yet reported. */
   featureLevel: number | null = null;
   /** Boot id of the process that last accepted each lane. */
   readonly laneBootIds: Record<Lane, string | null> = { control: null, bulk: null };
-  /** True when it refused a connection and no process has answered there since. */
+  /** True when a connection to the peer was refused and no stream has opened since. */
   refused = false;
   /** Reason why the peer refuses this replica; null: it accepts it, or nothing is known. */
   refusal: string | null = null;
-  /** Number of streams opened from or to it. */
+  /** Total number of streams opened from or to the peer. */
   contacts = 0;
   /** True while a plain connection attempt is in progress. */
   probing = false;

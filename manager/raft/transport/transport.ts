@@ -55,7 +55,7 @@ export interface FitnessMessage {
   readonly term: Term;
   readonly step: (typeof FITNESS_STEPS)[number];
   readonly probeBytes: number;
-  /** With "passed": time that the leader's own trial should get. It is longer if the sender is slow. */
+  /** With step "passed": timeout in ms for the leader's own trial. It is longer if the sender is slow. */
   readonly patienceMs: number;
 }
 
@@ -71,11 +71,11 @@ export interface Probe {
 /**
  * Reason why a peer could not work with the sender of a probe as its leader. "path": the probe or its answer was lost.
  * "api": the peer does not reach the sender's API. "disk": a write of the peer does not end. "unknown": its
- * build takes no probes.
+ * build does not support probes.
  */
 export type Obstacle = "path" | "api" | "disk" | "unknown";
 
-/** Messages that do not pass the core. */
+/** Messages that are handled outside the Raft core. */
 export type TransferMessage = SnapshotOffer | SnapshotChunk | SnapshotChunkAck | FitnessMessage;
 export type PeerMessage = Message | TransferMessage;
 
@@ -124,7 +124,7 @@ export interface RaftTransport {
   requireFeatureLevel(level: number): void;
   send(outgoing: SendNow): void;
   sendTransfer(to: NodeId, message: TransferMessage): void;
-  /** Never rejects. Null: there is no obstacle. */
+  /** Sends a probe, and returns why the peer could not work with this replica as leader, or null. Never rejects. */
   probe(to: NodeId, probe: Probe): Promise<Obstacle | null>;
   /** Replaces the connection that carries appends and their answers to this peer. */
   redialBulk(peer: NodeId): void;
@@ -133,7 +133,7 @@ export interface RaftTransport {
 
 export type Lane = "control" | "bulk";
 
-/** (T2) */
+/** (T2) Returns the stream for a message: "bulk" for appends and snapshots, "control" for all others. */
 export function laneOf(message: PeerMessage): Lane {
   switch (message.kind) {
     case "append-request":
