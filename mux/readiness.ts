@@ -10,7 +10,7 @@ export interface RouteStatus {
   readonly routeProblem: string | null;
   /** Reason why packets to the VIPs may not arrive here. Null: none is known. */
   readonly pathProblem: string | null;
-  /** True until the first test of the path has a result. The MUX is not ready then, but has no fault to report. */
+  /** True until the first path test has a result. Meanwhile the MUX is not ready, but reports no fault. */
   readonly isPathPending?: boolean;
   /** Reason why this MUX cannot forward packets. Null: it can. */
   readonly ioProblem: string | null;
@@ -20,7 +20,7 @@ export interface RouteStatus {
 export interface ReadinessCheck {
   readonly name: "interface" | "replica" | "tables" | "announcing" | "routes" | "path";
   readonly ok: boolean;
-  /** Applies if the check fails. */
+  /** Explanation to show if the check fails. */
   readonly reason: string;
 }
 

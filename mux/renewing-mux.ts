@@ -1,10 +1,10 @@
 /**
- * A MUX that follows the addresses of its server. Managers, hosts, peers and routers all know a MUX by its addresses,
- * so another address, or another default router as BGP neighbour, makes it a new member. This class replaces the
- * running MUX by a new one in the same process. The old one forwards until the new one has loaded its programs.
+ * A MUX that follows the addresses of its server. Managers, hosts, peers and routers identify a MUX by its addresses,
+ * so a new address, or a new default router as BGP neighbour, makes it a new member. This class then replaces the
+ * running MUX within the process. The old MUX forwards until the new one has loaded its programs.
  *
- * A value is kept for as long as it is valid, and while it has no successor: an interface that is being configured
- * again usually gets back what it had.
+ * An address or router stays in use while it is valid, and after that until the interface has a replacement: an
+ * interface that is being reconfigured usually gets its old values back.
  */
 import { isDeepStrictEqual } from "node:util";
 import type { IpAddress } from "../lib/core/brands.js";
@@ -16,9 +16,9 @@ import type { MuxConfig } from "./config.js";
 import type { MuxDataplane } from "./dataplane/mux-dataplane.js";
 import type { Mux, MuxStatus, ReplaceableMux } from "./mux.js";
 
-/** Delay in ms between a change of the network and the look at it. It joins the steps of one change. */
+/** Debounce time in ms after a network change, because one change consists of several events. */
 const SETTLE_MS = 100;
-/** Time in ms for which a change waits for an IPv6 address that is gone. Both addresses usually change together. */
+/** Time in ms to wait for a new IPv6 address when the old one is gone. IPv4 and IPv6 usually change together. */
 const PAIR_MS = 600;
 
 export interface Renewal {
@@ -34,7 +34,7 @@ export class RenewingMux implements Mux {
   #config: MuxConfig;
   #mux: ReplaceableMux;
   #timer: Timer | null = null;
-  /** Time in ms until which a configuration without IPv6 waits; null: none does. */
+  /** Time in ms until which a new configuration that lacks IPv6 is postponed; null: none is postponed. */
   #pairUntilMs: number | null = null;
   #unwatch: (() => void) | null = null;
 
@@ -72,7 +72,7 @@ export class RenewingMux implements Mux {
     });
   }
 
-  /** A successor that cannot be created or started ends the process. */
+  /** Replaces the MUX if its addresses have changed. If the new MUX cannot start, the process ends. */
   #look(): void {
     const config = hasSuccessor(this.#config, this.#renewal.network.view) ? this.#resolve() : null;
     if (config === null || isDeepStrictEqual(identityOf(config), identityOf(this.#config))) {
@@ -108,14 +108,14 @@ export class RenewingMux implements Mux {
   }
 }
 
-/** The addresses by which others know the MUX, and those of its BGP neighbours. */
+/** Returns the MUX's own addresses and those of its BGP neighbours. */
 const identityOf = ({ address, addressIpv6, io, routes }: MuxConfig): readonly IpAddress[] =>
   [
     ...new Set([address, addressIpv6, ...(io.kind === "xdp" ? [io.ownAddress, io.ownAddressIpv6] : [])]),
     ...(routes.kind === "bgp" ? routes.routers.map((router) => router.address) : []),
   ].filter((each) => each !== null);
 
-/** True if the interface has another address or router in the place of one that the MUX uses, or lacks. */
+/** True if the interface has a replacement for an address or router of the MUX, or a new address family. */
 function hasSuccessor({ io, routes }: MuxConfig, view: NetworkView): boolean {
   if (io.kind !== "xdp") return false;
   const facts = view.facts(view.linkNamed(io.interface)?.index ?? 0);

@@ -24,7 +24,7 @@ export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP
 /** Name of the program in `mux/kernel/bpf/mux.bpf.c`. */
 const XDP_PROGRAM = "take";
 
-/** Returns what a MUX with this configuration uses of its server; null: it uses the built-in fabric. */
+/** Returns what a MUX with this configuration needs from its server; null: it uses the built-in fabric. */
 export function serverUse(config: MuxConfig): ServerUse | null {
   const { io, managers, routes, address, addressIpv6 } = config;
   if (io.kind === "fabric") return null;
@@ -63,8 +63,8 @@ function checkServer(io: XdpIoConfig, server: Server): readonly Finding[] {
 }
 
 /**
- * `isDriverKnown` is false if the kernel does not say what the driver can do. Only attaching a program would tell, and
- * that interrupts the traffic of many NICs.
+ * `isDriverKnown` is false if the kernel does not report the driver's XDP features. Only attaching a program would
+ * reveal them, and that interrupts the traffic of many NICs.
  */
 export function hookFinding({ mode, reason }: IoPlan, isDriverKnown: boolean): Finding {
   if (mode === "native") return ok("hook", isDriverKnown ? "native XDP" : "XDP in the driver, if the driver has it");

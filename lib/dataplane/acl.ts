@@ -2,13 +2,13 @@
 import { HOST_BPF } from "./kernel-layouts.js";
 
 /**
- * Judges the new flows to one port by the address of their peer. The longest prefix decides, and a peer that matches
- * none does not pass. All prefixes have the family of the flows. `rank`: where several ACLs allow a peer, the
- * highest one has it. Default: 1.
+ * Filters the new flows to one port by remote address. The longest matching prefix decides; no match means deny. All
+ * prefixes have the address family of the flows. `rank` (default 1): of several ACLs that allow an address, the one
+ * with the highest rank wins.
  */
 export type Acl = readonly { readonly prefix: string; readonly allows: boolean; readonly rank?: number }[];
 
-/** Lets the flows of both families pass. */
+/** Allows all IPv4 and IPv6 flows. */
 export const OPEN: Acl = [{ prefix: "::/0", allows: true }];
 
 /** Maximum number of prefixes in all ACLs of a host's endpoints, and in those of its outbound flows. */

@@ -1,14 +1,14 @@
 /**
- * Limits the answers that packets cause, such as "too big", per sender. A sender of many packets therefore does not use
- * up the answers of others. Senders are counted by a hash of their address, so a few may share a limit.
+ * Per-sender rate limit for the replies that packets trigger, such as ICMP "too big", so that one busy sender cannot
+ * use up the replies of others. Senders are counted by a hash of their address, so a few may share a limit.
  *
- * Each index stores the time at which the sender's answers so far are within the limit again (generic cell rate
- * algorithm). Nothing is allocated per packet.
+ * Each bucket stores the time at which its sender has its full allowance again (generic cell rate algorithm). Nothing
+ * is allocated per packet.
  */
 import { mixWords } from "./flow-hash.js";
 import type { PacketHeader } from "../packet/header.js";
 
-/** Number of indexes, a power of two. Each has 8 bytes. */
+/** Number of hash buckets, a power of two. Each has 8 bytes. */
 const CAPACITY = 4_096;
 
 export class AnswerLimit {
@@ -17,7 +17,7 @@ export class AnswerLimit {
   readonly #burstMs: number;
   readonly #seed: number;
 
-  /** Each sender gets `perSecond` answers on average, and as many at once. `seed` makes the hash unpredictable. */
+  /** `perSecond` is both the average rate and the burst size per sender. `seed` makes the hash unpredictable. */
   constructor(perSecond: number, seed: number) {
     this.#intervalMs = 1_000 / perSecond;
     this.#burstMs = 1_000;

@@ -8,7 +8,7 @@
  * good as the best of all (Mitzenmacher, *The Power of Two Choices in Randomized Load Balancing*).
  */
 export const CANDIDATES_MAX = 4;
-/** Number of slots that are searched. One of four equal members is missing in them for 1 connection in 2,500. */
+/** Number of slots searched. In a pool of four equal members, one is missed for 1 connection in 2,500. */
 const WINDOW_SLOTS = 32;
 
 /** Writes the candidates to `list`, and returns their number. `slots` has indexes into `members`. */

@@ -14,16 +14,16 @@ export interface PortRun {
 /** Maximum number of source addresses for one backend. */
 export const SOURCES_MAX = 8;
 
-/** The ports between that of the tunnel and those that Linux gives to sockets by default. */
+/** Source ports above the tunnel's port (4754) and below Linux's default ephemeral range. */
 export const DEFAULT_CARRIER_PORTS: PortRun = { first: 4_755, count: 32_768 - 4_755 };
 
-/** How this host reaches the backends that it carries. It is replaced as a whole, and never changed. */
+/** How this host reaches its agentless backends. Immutable: a change creates a new plan. */
 export interface CarrierPlan {
-  /** Ports of all source addresses. */
+  /** Range of source ports, the same for all source addresses. */
   readonly ports: PortRun;
   /** Source addresses by backend. */
   readonly sources: ReadonlyMap<IpAddress, readonly IpAddress[]>;
-  /** Reasons for the backends that have no source, such as "its carrier has no route to it". */
+  /** For each backend without a source address, the reason, such as "its carrier has no route to it". */
   readonly faults: ReadonlyMap<IpAddress, string>;
 }
 
@@ -40,7 +40,7 @@ export const isInRun = ({ first, count }: PortRun, port: number): boolean => por
 
 export type CarriedFlow = OffloadedFlow & { readonly source: FlowSource };
 
-/** The kernel writes a source as one word, with the port in network order (`agent/kernel/bpf/host-sources.h`). */
+/** Packs a source into 32 bits as the kernel does: address index, port in network order (`host-sources.h`). */
 export const sourceWord = ({ port, index }: FlowSource): number => (index << 16) | ((port & 0xff) << 8) | (port >> 8);
 export const indexOfSource = (word: number): number => (word >>> 16) & 0xff;
 export const portOfSource = (word: number): number => ((word & 0xff) << 8) | ((word >>> 8) & 0xff);
@@ -51,23 +51,23 @@ export type CarriedEnds = Pick<CarriedFlow, "protocol" | "dip" | "dipPort" | "so
 /** The client's side, and the carrier DIP. */
 export type ClientEnds = Pick<OffloadedFlow, "remote" | "remotePort" | "vip" | "vipPort"> & { readonly dipId: number };
 
-/** The kernel's side of the sources. It chooses them, too, and passes a backend's packets on only if it knows them. */
+/** The kernel's table of sources. The kernel allocates sources too, and forwards replies only to those it has. */
 export interface KernelSources {
-  /** Sets the ports of all sources. */
+  /** Sets the port range of all source addresses. */
   setPorts(ports: PortRun): void;
-  /** Returns the word of the source that the kernel has given to the client's flow; 0: none. */
+  /** Returns the source that the kernel has allocated to the client's flow, packed by `sourceWord`; 0: none. */
   given(flow: OffloadedFlow, addresses: readonly AddressWords[]): number;
-  /** Returns false if the source is in use. Else the kernel forgets its former flow. `isKnown`: that has ended. */
+  /** Claims the flow's source and deletes its old kernel entry. False: in use. `isKnown`: the old flow has ended. */
   take(flow: CarriedFlow, isKnown: boolean): boolean;
-  /** True if the kernel has given the source to another client, or the client another one. The log tells later. */
+  /** True if the kernel has since given this source to another client, or this client another source. */
   isOutdated(flow: CarriedFlow): boolean;
-  /** Keeps the source for a flow whose packets pass the pipeline, until `release` or `KernelFlows.add`. */
+  /** Reserves the source for a flow whose packets go through the pipeline, until `release` or `KernelFlows.add`. */
   hold(flow: CarriedFlow): void;
   release(flow: CarriedFlow): void;
-  /** Releases the sources that a former process has held, and this one does not. */
+  /** Releases the sources that a previous agent process reserved and this process has not. */
   releaseFormer(): void;
-  /** Lets the backend's packets reach the agent, without a hold. False: a flow of the server has these ports. */
+  /** Lets the backend's replies reach the agent without a `hold`. False: the server's own flow uses these ports. */
   expectAnswers(ends: CarriedEnds): boolean;
-  /** Returns the client of a flow that the kernel has begun lately without the log, or null. */
+  /** Returns the client of a recent flow that the kernel began without logging it, or null. */
   unlogged(ends: CarriedEnds): ClientEnds | null;
 }

@@ -1,21 +1,21 @@
 /**
- * Claimed flows: flows of datagrams that a backend has begun from the port of a rule with `sendFirst`. The Maglev table
- * would send their answers to any member, so the host tells every MUX, and lets the first datagrams wait for that.
+ * Claimed flows: UDP flows that a backend begins from the port of a rule with `sendFirst`. The Maglev table could send
+ * the replies to any member, so the host notifies every MUX, and holds the first datagrams until they confirm.
  *
  *     host: first datagram --FIRST_CLAIM--> every MUX: entry in its flow table --receipt--> host: datagram leaves
  *     host: flows in use, with the pinned flows --CLAIMED_FLOWS--> every MUX: missing and wrong entries are replaced
- *     MUX: the entry was another member's --notice--> its host: NAT entry ends, so its next datagram is a first one
+ *     MUX: the entry was another member's --notice--> its host: deletes the NAT entry; the next datagram claims again
  *
- * Claims are signed messages (`host-message.ts`) with a list of flows (`pinned-flows.ts`). That of a first claim
- * follows a token of four bytes. MUXes send UDP packets to `FASTPATH_ADDRESS`: a receipt has that token, and a notice a
- * list of flows. These are not signed: a forged one only ends a wait, or causes another claim.
+ * Claims are signed messages (`host-message.ts`) with a list of flows (`pinned-flows.ts`). In a first claim, a 4-byte
+ * token precedes the list. MUXes send UDP packets to `FASTPATH_ADDRESS`: a receipt echoes the token, and a notice has a
+ * list of flows. Neither is signed: a forged one only ends a wait early, or causes another claim.
  *
- * (K1) A MUX takes a claim only for a UDP flow of a rule, and only from a member of its pool that may have such flows.
- * (K2) The latest claim wins. The flow then is an ordinary one of its member, and moves when that goes down.
+ * (K1) A MUX accepts a claim only for a UDP flow of a rule, and only from a pool member that may have such flows.
+ * (K2) The latest claim wins. The flow is then an ordinary flow of that member, and moves if the member goes down.
  */
 import { readFlowList, type ReportedFlow, writeFlowList } from "./pinned-flows.js";
 
-/** UDP ports at both ends of a receipt, and of a notice. */
+/** UDP ports (source and destination) of receipts and of notices. */
 export const RECEIPT_PORT = 46_805;
 export const NOTICE_PORT = 46_806;
 export const TOKEN_BYTES = 4;

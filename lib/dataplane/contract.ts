@@ -66,14 +66,14 @@ export interface FlowFilter {
 
 /**
  * Results are passed to callbacks, because a data plane in the kernel cannot return them at once. The one in TypeScript
- * calls back before the method returns. `nowMs` is by the clock of `process`.
+ * calls back before the method returns. `nowMs` is on the same clock as in `PacketProcessor.process`.
  */
 export interface Flows {
   lookUp(tuple: FiveTuple, nowMs: number, answer: (flow: FlowRecord | null) => void): void;
   /**
    * Lists up to `limit` flows from `cursor` on (0: from the start), and returns the next cursor, or null at the end.
-   * Flows that exist during the whole listing are listed. Those that begin or end meanwhile may be missing, and
-   * at a MUX any flow if the table gets another size.
+   * Flows that exist during the whole listing are listed. Those that begin or end meanwhile may be missing. At a MUX,
+   * any flow may be missing if the table is resized meanwhile.
    */
   list(
     cursor: number,
@@ -108,13 +108,13 @@ export interface GaugeSnapshot {
   readonly flowCapacity: number;
   /** Entries in use by table or queue, for example "flows-trusted", "rules", "held-packets". */
   readonly entries: Readonly<Record<string, number>>;
-  /** Maximum numbers of those entries that last, and that a flood does not raise. */
+  /** Capacity by table, only for tables of long-lived entries that a flood cannot fill. */
   readonly capacities: Readonly<Record<string, number>>;
 }
 
 export interface Telemetry {
   totals(): CounterTotals;
-  /** Takes 30 ms at a MUX with 100,000 DIPs. */
+  /** Returns the totals and the counters per VIP and DIP. Takes 30 ms at a MUX with 100,000 DIPs. */
   counters(): CounterSnapshot;
   gauges(): GaugeSnapshot;
 }

@@ -58,8 +58,8 @@ function canonicalValue(value: unknown, leftOut: ReadonlySet<string>): string {
 }
 
 /**
- * Fields that the digest leaves out. Items have most of them although no operator has asked for a new feature, and a
- * receiver of an older build drops them. It would otherwise ask for a snapshot again and again.
+ * Fields that the digest leaves out. Most of them are set even if no operator uses a new feature, and a receiver of an
+ * older build drops them. Its digest would never match, and it would request snapshots endlessly.
  */
 const NOT_COVERED: ReadonlySet<string> = new Set([
   "affinitySeconds",
@@ -116,7 +116,7 @@ function sortedNames(item: object): readonly string[] {
   return sorted;
 }
 
-/** Initial values of two 32-bit halves, which are mixed with each other at the end (after MurmurHash3's finaliser). */
+/** Seeds of the hash's two 32-bit halves. `mixed` combines the halves at the end, like MurmurHash3's finaliser. */
 const LANE_HIGH = 0x9e3779b9;
 const LANE_LOW = 0x85ebca6b;
 
@@ -169,7 +169,7 @@ export function sameItem(a: MuxItem | HostItem, b: MuxItem | HostItem): boolean 
   return a.kind === b.kind && canonicalFields(a, NO_FIELDS) === canonicalFields(b, NO_FIELDS);
 }
 
-/** Number from 1 on for a tenant. Two tenants have the same one with a probability of 2^-32. */
+/** Returns a nonzero 32-bit hash of a tenant's name. Two tenants collide with a probability of 2^-32. */
 export const tenantTag = (tenant: string): number => digestOfText(tenant).low || 1;
 
 const samePorts = (a: MuxSnatItem | HostRangeItem, b: MuxSnatItem | HostRangeItem): boolean =>

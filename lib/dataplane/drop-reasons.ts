@@ -13,9 +13,9 @@ export const DROP_REASONS = [
   // Found in the tables.
   "no_vip",
   "no_rule", // the VIP has neither a rule nor an owned port range for the port
-  "no_dip", // the pool has no member that takes flows, or the DIP's host is unknown
+  "no_dip", // the pool has no member that accepts new flows, or the DIP's host is unknown
   "not_ready", // the tables have no hash key yet
-  "icmp_unmatched", // an ICMP error that quotes no known flow
+  "icmp_unmatched", // an ICMP error that quotes no tracked flow
   "probe_down_reset", // TCP flow of a member that went down, in a pool that resets such flows
   "drain_ended", // TCP flow of a member whose drain has ended
   // Overload of a MUX.
@@ -58,7 +58,7 @@ export const DROP_REASONS = [
   "peer_forged", // an invalid message of a MUX or host, one with a wrong signature, or about another tenant's VIP
   "peer_replayed", // a message between MUXes that was accepted before
   "peer_stale", // for another start of this MUX, or from an earlier incarnation of its sender
-  "peer_early", // received before this MUX knew the pool's key and its own place in the pool
+  "peer_early", // received before this MUX had the pool's key and its own member entry
   "peer_limit", // above the rate at which MUXes send messages
   "path_mtu_unmatched", // "too big" about an encapsulated packet that was not sent from here lately
   "path_mtu_invalid", // "too big" with a wrong checksum or an impossible MTU
@@ -68,15 +68,15 @@ export const DROP_REASONS = [
   "flow_aborted", // segment of a connection that an operator or a drain has just ended; it is answered with a reset
   "flood_limit", // a packet of an unknown flow, above the rate at which a host's kernel passes such flows to its agent
   "not_active", // the member is not, or no longer, the active one of its pool
-  "redispatched", // a SYN that went back to its MUX, or the answer of the backend that did not take it
-  "no_backend_ready", // a returned SYN that no other member can take now; its client repeats it
-  "member_full", // the end of a handshake, while the member has its largest number of connections
+  "redispatched", // a SYN returned to its MUX, or the reply of the backend that did not accept it
+  "no_backend_ready", // a returned SYN that no other member can accept now; its client retransmits it
+  "member_full", // the ACK that completes a handshake, while the member is at its `maxConnections`
   "no_source_port", // a new flow to a backend without an agent, for which its carrier has no free port or no route
 ] as const;
 
 export type DropReason = (typeof DROP_REASONS)[number];
 
-/** Place of each reason in the array of counters, for example `DROP.no_vip`. */
+/** Index of each reason in the array of counters, for example `DROP.no_vip`. */
 export const DROP: Readonly<Record<DropReason, number>> = Object.freeze(
   Object.fromEntries(DROP_REASONS.map((reason, index) => [reason, index])) as Record<DropReason, number>,
 );

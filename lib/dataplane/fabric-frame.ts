@@ -1,7 +1,7 @@
 /**
  * Messages between the processes of the embedded site, as UDP payloads on loopback. Each datagram has one frame.
  *
- *     0x01 | IP packet                       a cable: MUX, host, router, backend
+ *     0x01 | IP packet                       on a simulated link between MUX, host, router or backend
  *     0x02 | announcement, JSON in UTF-8     MUX to router: the VIPs it is next hop for, the whole list each time
  *
  * JSON {"mux": name, "address": outer source, "vips": ["203.0.113.10", "2001:db8:113::10"], "holdTimeMs": 1000,

@@ -15,7 +15,7 @@
  *     5   1  receiver's end: 0 initiator, 1 responder
  *     6   1  protocol of the flow
  *     7   1  0
- *     8  16  source, as the initiator's packets have it
+ *     8  16  source, as the initiator's packets have it; then the other fields, see `writeFastpathMessage`
  *
  * Invariants
  * (F1) A host's key is derived from its id and the master key, which only MUXes and Managers have. No host can
@@ -30,10 +30,10 @@
  * the VIP's path, where second chance finds its host.
  *
  * The confirmation between hosts for (F4) is the message "ready". It is a UDP packet to `FASTPATH_ADDRESS`,
- * encapsulated from locator to locator. It has the first 44 bytes as above, with kind 3 and the receiver's end. Byte 7
- * is 1 in a message that requests a confirmation in return, and 0 in that answer. It is not signed, because a host has
- * no key of another host. The receiver accepts it, like the packets of the flow, only from the outer source that a MUX
- * has named as the peer of this flow.
+ * encapsulated from locator to locator. It has the first 44 bytes of a redirect, with kind 3 and the receiver's end.
+ * Byte 7 is 1 in a message that requests a confirmation in return, and 0 in the reply. It is not signed, because a host
+ * has no key of another host. The receiver accepts it, like the packets of the flow, only from the outer source that a
+ * MUX has named as the peer of this flow.
  */
 import { getLong, setLong } from "./long.js";
 import { SIP_KEY_BYTES, SIP_TAG_BYTES, isEqualTag, sipHash128 } from "./sip-hash.js";
@@ -112,7 +112,7 @@ export function writeFastpathMessage(
 
 const tag = new Uint8Array(SIP_TAG_BYTES);
 
-/** Returns null if the bytes are no message or not signed with this key. Nothing in such bytes may be used. */
+/** Returns null if the bytes are malformed or not signed with this key. */
 export function readFastpathMessage(bytes: Uint8Array, hostKey: Uint8Array): FastpathMessage | null {
   if (bytes.length !== FASTPATH_MESSAGE_BYTES) return null;
   sipHash128(hostKey, bytes.subarray(0, BODY_BYTES), tag, 0);
@@ -140,7 +140,7 @@ export function writeFastpathReady(bytes: Uint8Array, flow: FastpathFlow, asks: 
   writeFlow(new DataView(bytes.buffer, bytes.byteOffset, FASTPATH_READY_BYTES), READY, flow, asks ? 1 : 0);
 }
 
-/** Returns null if the bytes are no such message. */
+/** Returns null if the bytes are not a valid "ready" message. */
 export function readFastpathReady(bytes: Uint8Array): { readonly flow: FastpathFlow; readonly asks: boolean } | null {
   if (bytes.length !== FASTPATH_READY_BYTES) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
@@ -174,7 +174,7 @@ function readFlow(view: DataView): FastpathFlow | null {
 }
 
 function setAddress(view: DataView, at: number, words: AddressWords): void {
-  for (let word = 0; word < 4; word++) view.setInt32(at + word * 4, words[word]!); // four
+  for (let word = 0; word < 4; word++) view.setInt32(at + word * 4, words[word]!); // `words` has four elements
 }
 
 const getAddress = (view: DataView, at: number): AddressWords => [

@@ -36,7 +36,7 @@ export class FragmentTable {
   readonly #heldGroups: Uint32Array;
   readonly #perGroup: Uint32Array;
   readonly #perGroupMax: number;
-  /** Held fragments, in places of `HELD_BYTES` each. */
+  /** Buffer of the held fragments, in slots of `HELD_BYTES` each. */
   readonly store: PacketBatch;
 
   /** `capacity` is the number of packets whose fragments may be in transit at the same time. */

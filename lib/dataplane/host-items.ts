@@ -46,8 +46,8 @@ export interface HostDipItem {
    */
   readonly backendId?: DipId;
   /**
-   * Present for a *carrier DIP*: the DIP of the agentless member that it stands for on this host. `address` is that of
-   * the backend, and `locator` the host's own. The host reaches the backend by its routes, with its own address.
+   * Present for a *carrier DIP*: the DIP of the agentless member that it represents on this host. `address` is the
+   * backend's, and `locator` the host's. The host reaches the backend by ordinary routing, from its own address.
    */
   readonly memberId?: DipId;
   /** Keys of the security groups of its pools, "tenant/name". Absent: all packets are allowed. */
@@ -79,37 +79,37 @@ export interface HostEndpointItem {
   readonly hairpin?: "drop";
   /** Seconds without a packet after which a flow ends. Absent: the agent's default for the protocol. */
   readonly idleSeconds?: number;
-  /** False: an idle TCP flow ends without a message. Absent: both ends get a reset. */
+  /** False: an idle TCP flow expires silently. Absent: both ends get a reset. */
   readonly idleReset?: false;
   readonly fastpath?: false;
   /** The DIP has been drained: flows through this endpoint end, and no new ones begin. */
   readonly ended?: true;
   /** Keys of the security groups of the VIP, "tenant/name". Absent: all packets are allowed. */
   readonly groups?: readonly string[];
-  /** Only clients that the `regionGroup` of the tenant allows may use it. Absent: all clients. */
+  /** Only clients that the tenant's `regionGroup` allows may use the endpoint. Absent: all clients. */
   readonly regionOnly?: true;
-  /** Present in a pool with one active member: the endpoint is open while the gate of this pool and DIP is. */
+  /** Present in a pool with one active member: the endpoint accepts packets only while its `HostGateItem` is open. */
   readonly poolId?: PoolId;
-  /** Last port of a range, whose ports all keep their numbers. An endpoint that begins at a port goes before it. */
+  /** Last port of a port range; ports are not translated. An endpoint whose `port` matches exactly has precedence. */
   readonly endPort?: number;
-  /** Datagrams that the backend sends first from its port leave from the VIP's (`claimed-flows.ts`). Only for UDP. */
+  /** UDP only: a flow that the backend begins from `dipPort` leaves from the VIP's port (`claimed-flows.ts`). */
   readonly sendFirst?: true;
 }
 
-/** The DIP is in a pool with one active member, and gets packets only while it is that one. Key: poolId, dipId. */
+/** Lets packets reach a DIP only while it is the active member of its `singleActive` pool. Key: poolId, dipId. */
 export interface HostGateItem {
   readonly kind: "gate";
   readonly poolId: PoolId;
   readonly dipId: DipId;
   readonly active: ActiveMember;
-  /** The member gets no packets while its probes fail. */
+  /** The member gets no packets while its health checks fail. */
   readonly onlyUp?: true;
   readonly commands?: GateCommands;
-  /** Present for a carrier DIP: the DIP of its member, which terms name. */
+  /** Present for a carrier DIP: the DIP of its agentless member, to compare with `active.dipId`. */
   readonly memberId?: DipId;
 }
 
-/** The `commands` of a pool, with what they are told. A port is 0 if the member states none. */
+/** The `commands` of a pool, and the values passed to them. A port is 0 if the member specifies none. */
 export interface GateCommands {
   readonly promote?: string;
   readonly demote?: string;
@@ -117,7 +117,7 @@ export interface GateCommands {
   readonly coldStandby?: true;
   /** Port of the gate's own member. */
   readonly port: number;
-  /** All members of the pool. One that has left is not among them. */
+  /** All current members of the pool. */
   readonly members: readonly { readonly dipId: DipId; readonly address: IpAddress; readonly port: number }[];
 }
 
@@ -136,14 +136,14 @@ export interface HostOutboundItem extends Destinations {
   readonly udpMapping?: "endpointIndependent";
   readonly tcpIdleSeconds?: number;
   readonly udpIdleSeconds?: number;
-  /** False: an idle TCP flow ends without a message. */
+  /** False: an idle TCP flow expires silently. */
   readonly idleReset?: false;
   /**
    * Treatment of a first packet that has no port after `queueSeconds`. Absent: its sender gets a reset or an ICMP
    * error.
    */
   readonly onExhaustion?: "drop";
-  /** Seconds for which a first packet without a port is held, 0..10. Absent: 3. */
+  /** Time in s for which a flow's first packet waits for a free SNAT port, 0..10. Absent: 3. */
   readonly queueSeconds?: number;
 }
 
@@ -157,12 +157,12 @@ export interface HealthCheckItem extends HealthCheckSettings {
   readonly port: number;
   readonly intervalSeconds: number;
   readonly timeoutSeconds: number;
-  /** Number of consecutive successes, and of failures, 1..10. */
+  /** Consecutive successes after which a backend is healthy, and failures after which it is unhealthy; 1..10. */
   readonly healthyThreshold: number;
   readonly unhealthyThreshold: number;
   /** Every port of `served` must be open, too. */
   readonly allPorts?: true;
-  /** Ports that the pool's rules lead to. Absent: there are none, or neither `allPorts` nor floating IP needs them. */
+  /** Backend ports of the pool's rules. Absent: there are none, or neither `allPorts` nor floating IP needs them. */
   readonly served?: readonly ServedPort[];
 }
 
@@ -218,9 +218,9 @@ export interface HostMuxItem {
   readonly address: IpAddress;
   /** Absent: this MUX does not reach IPv6 locators. */
   readonly addressIpv6?: IpAddress;
-  /** Subnets of its further interfaces, in which it has VIPs. Hosts answer clients there. Absent: none. */
+  /** Subnets of the MUX's additional interfaces that have VIPs. Hosts reply to clients there. Absent: none. */
   readonly subnets?: readonly string[];
-  /** It has stopped in order, and may return before this host hears of that. */
+  /** True after a clean shutdown. The item stays, because the MUX may be back before this host gets an update. */
   readonly stopped?: boolean;
 }
 
@@ -248,17 +248,17 @@ export interface HostRuleItem {
   readonly endPort?: number;
   /** Absent: five-tuple. */
   readonly distribution?: Exclude<Distribution, 0>;
-  /** It assigns the UDP flows instead. Only with sticky clients or a shared locator, and never with port 0. */
+  /** True: the rule is for UDP, not TCP. Only with sticky clients or a shared locator, and never with port 0. */
   readonly udp?: true;
-  /** That of the pool. Never with `udp`, or with port 0. */
+  /** The pool's `dispatch`. Never with `udp`, or with port 0. */
   readonly dispatch?: Dispatch;
-  /** That of the pool. Only with `distribution`. */
+  /** The pool's `affinitySeconds`. Only with `distribution`. */
   readonly affinitySeconds?: number;
 }
 
 /**
- * The members that take the flows of a pool, or took them in an older revision. The Maglev table is computed from them.
- * The highest revision is the newest.
+ * The members that get the new flows of a pool in one revision, current or older; the highest revision is the newest.
+ * The host computes the Maglev table from them.
  */
 export interface HostTableItem {
   readonly kind: "table";
@@ -278,15 +278,15 @@ export interface TableMember {
 }
 
 /**
- * Locator of an owner of slots. The host sends segments for which that owner may have state there, and accepts them
- * from there.
+ * Locator of a member that owns or has owned Maglev slots. For second chance, the host forwards segments to this
+ * locator if the member may have their connection, and accepts segments from it.
  */
 export interface HostOwnerItem {
   readonly kind: "owner";
   readonly poolId: PoolId;
   readonly dipId: DipId;
   readonly locator: IpAddress;
-  /** The member is down, so its flows of datagrams leave it. Only in pools whose members share a locator. */
+  /** The member is down, so its UDP flows move to other members. Only in pools whose members share a locator. */
   readonly down?: true;
   /** Maximum number of the member's open connections, through all rules with `dispatch`. Absent: no limit. */
   readonly maxConnections?: number;
@@ -309,7 +309,7 @@ export interface HostMirrorItem {
   readonly packetsPerSecond: number;
 }
 
-/** The backend of this DIP gets copies that arrive with this outer source. */
+/** The backend of this DIP accepts mirrored packets that arrive with this outer source. */
 export interface HostMirrorSourceItem {
   readonly kind: "mirror-source";
   readonly dipId: DipId;
@@ -332,7 +332,7 @@ export function backendsIn(items: readonly HostItem[]): (dipId: DipId) => DipId 
 
 export const hasManyPorts = ({ port, endPort }: HostEndpointItem): boolean => port === 0 || endPort !== undefined;
 
-/** The ports of the backend to which an endpoint for one port or a range leads. */
+/** Returns the backend ports of an endpoint for one port or a port range. */
 export const dipPortsOf = ({ port, endPort, dipPort }: HostEndpointItem): RulePorts =>
   endPort === undefined ? { port: dipPort } : { port, endPort };
 

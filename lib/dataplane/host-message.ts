@@ -38,7 +38,7 @@ export function writeHostMessage({ kind, dipId, content }: HostMessage, hostKey:
   return bytes;
 }
 
-/** Returns null if the bytes are too few. Nothing in the message may be used before `isSignedBy`. */
+/** Returns null if the message is too short. Check `isSignedBy` before using anything in it. */
 export function readHostMessage({ buffer, byteOffset, length }: Uint8Array): HostMessage | null {
   const contentBytes = length - HEAD_BYTES - SIP_TAG_BYTES;
   if (contentBytes < 0) return null;

@@ -1,13 +1,13 @@
 /**
- * Host probes, by which MUXes find out whether a host receives and sends packets. A probe takes the path of a client's
- * packet: the tunnel from the MUX to a locator of the host. The Host Agent answers through the tunnel, in the same
- * format.
+ * Host probes, by which MUXes find out whether a host receives and sends packets. A probe follows the path of a
+ * client's packet: the tunnel from the MUX to a locator of the host. The Host Agent answers through the tunnel, in the
+ * same format.
  *
  *     MUX --probe--> host --answer--> MUX
- *                    host --farewell--> MUX       its agent ends in order and will soon be back
+ *                    host --farewell--> MUX       its agent shuts down cleanly and will soon be back
  *                    host --members--> MUX        health and active members; see `agent/dataplane/host-answers.ts`
  *     MUX --probe with members--> host            active members that the host does not know yet; it has no answer
- *                    host --member down--> MUX    instead of "members", between processes of which one is of 0.3.0
+ *                    host --member down--> MUX    replaces "members" if the MUX or the agent is of release 0.3.0
  *
  * The message is a UDP packet from and to `HOST_PROBE_ADDRESS`, which no backend has. Numbers are big-endian:
  *
@@ -17,21 +17,21 @@
  *    12  4  sequence of the probe, modulo 2^32
  *    16  8  random number of the MUX's process: only a receiver of the probe can answer it
  *    24  8  mark of the agent's process: first 8 bytes of its boot id
- *           in a probe, byte 24 says how hosts are to send to each other: 0 IP-in-IP, 1 UDP, 2 not known yet
+ *           in a probe, byte 24 is the tunnel format between hosts: 0 IP-in-IP, 1 UDP, 2 not known yet
  *           byte 25 is 1 if the MUX has no Manager, and asks for the health of the members
- *           byte 26 is 1 if the MUX reads "members", and byte 27 if it reads the lateness of an agent
+ *           byte 26 is 1 if the MUX understands "members", and byte 27 if it understands an agent's lateness
  *    32     only in a message with members: 16 of them, unused ones as zeros. Each has five numbers of 4 bytes: its
  *           pool, its DIP, its verdict, and the epoch and DIP of the pool's active member. 0: not known
  *
- * "Members" has the version of the host's knowledge at byte 12. "Member down" has the id of the pool there, and that of
- * the DIP at byte 24.
+ * In "members", byte 12 has the version of the host's member reports. In "member down", byte 12 has the id of the pool,
+ * and byte 24 the id of the DIP.
  *
- * The host's kernel answers for an agent that does not. The source port then says for how long a probe has waited, in
- * units of 2^27 ns; 0x7fff: the agent has no process.
+ * If the agent does not answer, the host's kernel does. The source port of that answer is the time for which a probe
+ * has waited for the agent, in units of 2^27 ns; 0x7fff: the agent is not running.
  *
- * An answer repeats bytes 8 to 23 of the probe, and a farewell those of the last probe. An agent of build 0.1.0 drops
- * probes. The boot ids of all others end with `BOOT_ID_END`, so that the Managers can tell a dead host from such an
- * agent, even if every MUX has started after the host's death.
+ * An answer echoes bytes 8 to 23 of the probe, and a farewell those of the last probe. An agent of release 0.1.0 drops
+ * probes. The boot ids of later agents end with `BOOT_ID_END`, so that the Managers can distinguish a dead host from a
+ * 0.1.0 agent, even if every MUX has started after the host's death.
  */
 import type { DipId, Ipv4 } from "../core/brands.js";
 import { hex } from "../core/hex.js";
@@ -70,17 +70,17 @@ const MAGIC = 0x41485031; // "AHP1"
 const HEADERS_BYTES = IPV4_HEADER_BYTES + UDP_HEADER_BYTES;
 const MEMBER_BYTES = 20;
 const MEMBERS_PER_MESSAGE = 16;
-/** Length of a message with members. Two fixed lengths let a MUX pass over other packets by their length alone. */
+/** Length of a message with members. With only two lengths, a MUX can rule out other packets by length alone. */
 const LONG_BYTES = HOST_PROBE_BYTES + MEMBERS_PER_MESSAGE * MEMBER_BYTES;
 
-/** Knowledge of a host about one of its members. */
+/** A host's report on one of its pool members: health, and the pool's current term. */
 export interface MemberReport extends PoolMember {
   readonly verdict: HealthVerdict | null;
   /** Null unless the pool has an active member that MUXes may change. */
   readonly term: ActiveTerm | null;
 }
 
-/** A probe has no verdicts. This one says that the term's member still waits for its predecessor. */
+/** Probes carry no health, so this `verdict` in a probe means: the new active member waits for its predecessor. */
 export const TERM_WAITS: HealthVerdict = "failing";
 
 export interface HostProbeMessage {
@@ -88,13 +88,13 @@ export interface HostProbeMessage {
   readonly kind: number;
   readonly hostId: number;
   readonly sequence: number;
-  /** Marks of `PROCESS_MARK_BYTES` each. */
+  /** Identifiers of the MUX's and the agent's process, `PROCESS_MARK_BYTES` each. See also `markOfProbe`. */
   readonly muxMark: Uint8Array;
   readonly agentMark: Uint8Array;
   readonly members?: readonly MemberReport[];
 }
 
-/** Returns as many copies of the message as the members need. */
+/** Splits `members` over as many copies of the message as needed. */
 export const withMembers = (message: HostProbeMessage, members: readonly MemberReport[]): readonly HostProbeMessage[] =>
   Array.from({ length: Math.ceil(members.length / MEMBERS_PER_MESSAGE) }, (_, part) => ({
     ...message,
@@ -112,10 +112,10 @@ export const answersProbes = (bootId: string): boolean => bootId.endsWith(BOOT_I
 export const processMark = (bootId: string): Uint8Array =>
   Uint8Array.from({ length: PROCESS_MARK_BYTES }, (_, at) => parseInt(bootId.slice(at * 2, at * 2 + 2), 16));
 
-/** Formats by the first byte of a probe's `agentMark`. MUXes that know only IP-in-IP send 0. */
+/** Tunnel formats, indexed by the first byte of a probe's `agentMark`. MUXes that support only IP-in-IP send 0. */
 const FORMAT_CODES = [IP_IN_IP, GRE_IN_UDP, null] as const;
 
-/** Returns the `agentMark` of a probe that names the format in which hosts are to send to each other. */
+/** Returns the flags that a probe carries in `agentMark`. `amongHosts`: the tunnel format between hosts. */
 export function markOfProbe(amongHosts: TunnelFormat | null, wantsMembers = false): Uint8Array {
   const mark = new Uint8Array(PROCESS_MARK_BYTES);
   mark[0] = FORMAT_CODES.indexOf(amongHosts);
@@ -219,7 +219,7 @@ function readMembers(view: DataView): readonly MemberReport[] {
 const LATENESS_MS = 2 ** 27 / 1e6;
 const LATENESS_MISSING = 0x7fff;
 
-/** Time in ms by which the agent is late, by the answer at `at`. Infinity: it has no process. Null: it has answered. */
+/** The agent's lateness in ms, from the answer at `at`. Infinity: not running. Null: the agent itself replied. */
 export function latenessOf(view: DataView, at: number): number | null {
   const port = view.getUint16(at - UDP_HEADER_BYTES);
   if (port > LATENESS_MISSING) return null;
@@ -227,16 +227,16 @@ export function latenessOf(view: DataView, at: number): number | null {
 }
 
 /**
- * State of a host's agent, while the host answers probes. "late": by more than a second, or it has only just caught up.
- * "stalled": by more than five seconds. "missing": it has no process. The order is that of `ananta.v1.AgentState`.
+ * State of the agent of a host that answers probes. "late": more than 1 s behind, or only just caught up. "stalled":
+ * more than 5 s behind. "missing": not running. The order is that of `ananta.v1.AgentState`.
  */
 export const AGENT_STATES = ["working", "late", "stalled", "missing"] as const;
 export type AgentState = (typeof AGENT_STATES)[number];
 
-/** True if other hosts are preferred. */
+/** True if the agent is stalled or not running, so that other hosts are preferred. */
 export const isAbsent = (agent: AgentState | null | undefined): boolean => agent === "stalled" || agent === "missing";
 
-/** Length of the message in a packet of this length, if it has one. */
+/** Returns the length that a probe message would have in a packet of this length. */
 export const hostProbeBytes = (length: number): number => (length < LONG_BYTES ? HOST_PROBE_BYTES : LONG_BYTES);
 
 /**

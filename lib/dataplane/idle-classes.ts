@@ -1,7 +1,7 @@
 /**
- * Numbers for the idle times of rules. Flows with one idle time share a queue, and a table has a fixed number of
- * queues. The first distinct times get a class each. Further ones are rounded up to a power of two seconds, so a flow
- * never lives shorter than its rule says.
+ * Maps the idle timeouts of rules to a limited number of classes, because each class needs its own expiry queue. The
+ * first `EXACT_MAX` distinct timeouts get a class each. Further ones are rounded up to a power of two seconds, so a
+ * flow never expires earlier than its rule says.
  */
 const EXACT_MAX = 32;
 /** Rounded times are 2^3 to 2^18 s. Rules have 10 s to a day. */
@@ -18,7 +18,7 @@ export class IdleClasses {
     return this.#timesMs.length;
   }
 
-  /** Returns the class of an idle time, which may be new. */
+  /** Returns the class of an idle timeout, and creates the class if needed. */
   classOf(idleMs: number): number {
     const times = this.#timesMs;
     const timeMs = times.length < EXACT_MAX || times.includes(idleMs) ? idleMs : roundedUp(idleMs);

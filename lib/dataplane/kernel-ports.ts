@@ -1,10 +1,10 @@
 /**
- * The contract between a host's pipeline and the kernel for *sessions*, the outbound flows that the kernel begins
+ * The contract between a host's pipeline and the kernel for *SNAT sessions*, the outbound flows that the kernel begins
  * (`agent/kernel/bpf/host-snat.h`).
  *
- * The kernel logs a packet of a session with a *cookie*: 6 bits of its generation, 9 of its port set, and 16 of the
- * VIP's port. A packet that it translates by an endpoint has 2^31, 2 bits for `otherPortOf`, one for `isOfEstablished`,
- * and 28 for the id of the DIP. Packets from the wire to an offloaded flow have the cookie 0.
+ * Each logged packet has a 32-bit *cookie*. For a session, it has 6 bits of generation, 9 of port set, and 16 of VIP
+ * port. For a packet translated by an endpoint, bit 31 is set, followed by 2 bits for `otherPortOf`, one for
+ * `isOfEstablished`, and 28 for the DIP's id. Packets from the wire to an offloaded flow have the cookie 0.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Acl } from "./acl.js";
@@ -32,19 +32,19 @@ const DIP_BITS = 28;
 export const cookieOfDip = (dipId: number): number => OF_DIP + (dipId < 2 ** DIP_BITS ? dipId : 0);
 /** 0: the cookie names no DIP. */
 export const dipOfCookie = (cookie: number): number => (cookie < OF_DIP ? 0 : cookie & (2 ** DIP_BITS - 1));
-/** Number for `otherPortOf` in a cookie that names a DIP. */
+/** Returns the `number` argument for `otherPortOf`, 0..3, from a cookie that names a DIP. */
 export const otherOfCookie = (cookie: number): number => (cookie >>> (DIP_BITS + 1)) & 3;
-/** True if such a cookie is that of the first logged segment of a connection whose handshake is complete. */
+/** For a cookie that names a DIP: true on the first logged segment of a connection whose handshake is complete. */
 export const isOfEstablished = (cookie: number): boolean => ((cookie >>> DIP_BITS) & 1) === 1;
-/** The same bit in the cookie of a backend's reset: the kernel has returned the SYN instead (`host-returns.h`). */
+/** For a backend's reset: true if the kernel has returned the SYN to the MUX instead (`host-returns.h`). */
 export const isOfReturn = (cookie: number): boolean => cookie >= OF_DIP && isOfEstablished(cookie);
 export const isOfSession = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
 
-/** Returns the ports that a backend sees in turn if the client's own one, number 0, is taken in its view. */
+/** Returns alternative `number` for a client's port that is already in use at the backend; 0: the port itself. */
 export const otherPortOf = (port: number, number: number): number =>
   number === 0 ? port : 1_024 + ((port - 1_024 + number + 64_512) % 64_512);
 
-/** Everything that the sessions of a backend by one VIP have in common. */
+/** Parameters shared by all SNAT sessions of one backend, VIP and protocol. */
 export interface KernelPortSet {
   readonly dipId: number;
   readonly protocol: number;
@@ -55,16 +55,16 @@ export interface KernelPortSet {
   readonly mssBytes: number;
 }
 
-/** How the kernel decides on the new flows of a backend in one protocol. The agent gets those that do not pass. */
+/** Selects the new outbound flows of a backend and protocol that the kernel begins. The agent gets the others. */
 export interface SnatPolicy {
   readonly dipId: number;
   readonly protocol: number;
-  /** Passes the remotes that need a VIP. */
+  /** Allows the remote addresses for which SNAT is needed. */
   readonly outside: Acl;
   readonly remotePortMax: number;
   /** Security groups by the remote's port, ascending from 0. */
   readonly classes: readonly { readonly firstPort: number; readonly acl: Acl }[];
-  /** The first group that ranks a remote highest has it. `sets`: indexes or `NO_SET`, by `firstIndexFor`. */
+  /** VIPs by remote: the first group of highest ACL rank wins. `sets`: indexes or `NO_SET`, see `firstIndexFor`. */
   readonly groups: readonly { readonly acl: Acl; readonly sets: readonly number[] }[];
 }
 
@@ -74,49 +74,45 @@ export interface OpenSession extends OffloadedFlow {
   /** Time in ms since its newest packet. */
   readonly idleMs: number;
   readonly isLogged: boolean;
-  /** Datagrams are always "established". */
+  /** UDP sessions are always "established". */
   readonly phase: "opening" | "established" | "closing";
 }
 
-/** Terms on which a new session may take the port of a flow that is over (`agent/dataplane/snat/reuse-terms.ts`). */
+/** Conditions under which a new session may reuse the port of an ended flow (`agent/dataplane/snat/reuse-terms.ts`). */
 export interface Offer {
   readonly set: number;
   readonly remote: AddressWords;
   readonly remotePort: number;
   readonly backendPort: number;
   readonly vipPort: number;
-  /** Flows from any port of the backend that may follow after `waitMs`. "newer": SYNs above these two numbers. */
+  /** Flows from any backend port that may reuse it after `waitMs`. "newer": SYNs above `sequence` and `timestamp`. */
   readonly followers: "none" | "newer" | "all";
   readonly waitMs: number;
   readonly sequence: number;
   readonly timestamp: number;
-  /** True if every SYN from the same port of the backend may follow at once. */
+  /** True if any SYN from the same backend port may reuse the VIP port at once. */
   readonly isForSamePort: boolean;
 }
 
-/**
- * "lingering": the kernel has seen its end. "over": it has been reset or offered. "gone": its place has no such call.
- */
+/** "lingering": the kernel saw it end. "over": reset, or offered for reuse. "gone": no longer in the table. */
 export type SessionState = "open" | "lingering" | "over" | "gone";
 
-/** Places of sessions. `cookie` and `backendPort` name the session that is expected at `index`. */
+/** The session table shared with the kernel. `cookie` and `backendPort` identify the session expected at `index`. */
 export interface SnatTable {
-  /** Keeps the kernel from taking the place, or undoes one such call with -1. */
+  /** Counts pins of the entry up or down. The kernel does not allocate a pinned entry. */
   pin(index: number, count: 1 | -1): void;
-  /** Keeps the kernel from beginning the UDP flows with this mark, likewise. */
+  /** Counts marks up or down. The kernel begins no UDP session whose backend-side flow hash is a counted `mark`. */
   markInside(mark: number, count: 1 | -1): void;
   stateOf(index: number, cookie: number, backendPort: number): SessionState;
-  /** Frees the place if it has this session. */
+  /** Frees the entry if it still has this session. */
   free(index: number, cookie: number, backendPort: number): void;
-  /** True if a session has the port or holds it, or if the kernel is taking the place. */
+  /** True if the entry's session uses or still reserves the port, or if the kernel is writing the entry. */
   hasPort(index: number, set: number, vipPort: number): boolean;
-  /**
-   * Replaces the session, or fills a free place. Returns the new cookie; `NO_COOKIE`: another session has the place.
-   */
+  /** Writes an offer over this session, or into a free entry. Returns the new cookie; `NO_COOKIE`: entry in use. */
   offer(index: number, cookie: number, offer: Offer): number;
-  /** Number of sessions that have begun without the log. It wraps around. */
+  /** Number of sessions that the kernel has begun without logging them. It wraps around. */
   readonly unlogged: number;
-  /** Examines all places, which takes about a ms. */
+  /** Scans the whole table, which takes about 1 ms. */
   openSessions(): readonly OpenSession[];
   /** Makes the kernel log the further packets of the session. False: it is no longer established. */
   beginLog(session: OpenSession): boolean;
@@ -133,13 +129,13 @@ export interface PortSetStats {
 
 /** The kernel's side of outbound NAT. In all methods, `set` is below `PORT_SETS`. */
 export interface KernelPorts {
-  /** Time in ms for which the kernel goes on with the rules and ports of a former process. */
+  /** Time in ms for which the kernel may still use the policies and ports of a previous agent process. */
   formerLeaseMs(): number;
   /** Ends the kernel's use of a former process's table, and returns its open sessions. Call it before `open`. */
   takeFormer(): readonly OpenSession[];
   /** Returns the table, which is empty. Call it once, before the other methods. */
   open(): SnatTable;
-  /** Lets the kernel begin sessions for 100 s. Also follows changed ways to the backends. */
+  /** Lets the kernel begin sessions for another 100 s. Also applies changed paths to the backends. */
   renew(): void;
   /** Makes the agent get all packets of sessions until the next `renew`. */
   suspend(): void;
@@ -148,7 +144,7 @@ export interface KernelPorts {
   removePortSets(sets: ReadonlySet<number>): void;
   /** Replaces the ranges in which sessions may begin, by set. Those beyond `OFFERED_RANGES` are left out. */
   setRanges(ranges: ReadonlyMap<number, readonly number[]>): void;
-  /** Lets no session begin in the range, until the next `setRanges`. */
+  /** Stops new sessions in the range, until the next `setRanges`. */
   withdrawRange(set: number, range: number): void;
   /** True if a session may have begun in the range since the log was last read. */
   mayHaveUnread(set: number, range: number): boolean;

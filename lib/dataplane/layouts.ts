@@ -1,7 +1,7 @@
 /**
- * Capacities and lifetimes of both data planes. Tables take memory only as far as they are used, up to these sizes. A
- * full table is reported ("full", "nat_table_full") and does not slow down the others. The comments state the memory
- * per record, from which a capacity can be chosen.
+ * Capacities and lifetimes of both data planes. Tables use memory only as they fill, up to these sizes. A full table is
+ * reported ("full", "nat_table_full") and does not slow down the others. The comments state the memory per record, from
+ * which a capacity can be chosen.
  */
 
 export interface MuxLayout {
@@ -68,7 +68,7 @@ export const MUX_TIMEOUTS: MuxTimeouts = { untrustedMs: 10_000, trustedMs: 240_0
  * milliseconds.
  */
 export const FRAGMENT_MS = 5_000;
-/** Maximum time in ms for which a fragment waits for the first one of its packet. After that, the first one is lost. */
+/** Maximum time in ms for which a fragment waits for its packet's first fragment, which then counts as lost. */
 export const HELD_FRAGMENT_MS = 500;
 
 export interface HostLayout {
@@ -86,7 +86,7 @@ export interface HostLayout {
   readonly owners: number;
   /** Slots of these pools' Maglev tables, with former tables; 2 bytes each. */
   readonly tableSlots: number;
-  /** NAT entries, inbound and outbound together; 350 bytes each. On real interfaces, the memory decides. */
+  /** NAT entries, inbound and outbound; 350 bytes each. On real interfaces, available memory sets the limit. */
   readonly flows: number;
   /**
    * Fragmented packets in transit, 60 bytes each, and fragments that wait for the first one of their packet, 2 KiB
@@ -113,7 +113,7 @@ export const HOST_LAYOUT: HostLayout = {
   counters: 147_456, // one for each endpoint and each outbound VIP
   endpoints: 131_072,
   outbounds: 16_384,
-  ranges: MUX_LAYOUT.snatRanges, // so that no grant is too much for a host
+  ranges: MUX_LAYOUT.snatRanges, // so that a host has room for every grant
   muxes: 256,
   internalPrefixes: 256,
   rules: 65_536,
@@ -147,8 +147,8 @@ export interface NatTimeouts {
    */
   readonly closingMs: number;
   /**
-   * The backend of this host closed first. It keeps TIME-WAIT itself and does not use its port again; the remote end is
-   * free at once.
+   * The local backend closed first. It keeps TIME-WAIT itself and does not reuse its port meanwhile; the remote end has
+   * no TIME-WAIT.
    */
   readonly closedByOwnMs: number;
   /**
@@ -160,7 +160,7 @@ export interface NatTimeouts {
   readonly udpMs: number;
   /** DNS queries that have all been answered. */
   readonly udpAnsweredMs: number;
-  /** Datagrams from outside that the backend has not answered. After this time they stay only while there is room. */
+  /** Inbound UDP flows that the backend has not answered. After this time they stay only while the table has room. */
   readonly udpUnansweredMs: number;
   /** Time for the backend to answer a keepalive on an idle connection. */
   readonly keepaliveMs: number;

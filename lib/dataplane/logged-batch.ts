@@ -10,7 +10,7 @@ export const TRACKED = { packets: 256, bytes: 1 << 20 };
 export class LoggedBatch extends PacketBatch {
   /** A `struct summary` for each packet. */
   readonly summaries = new DataView(new ArrayBuffer(TRACKED.packets * SUMMARY.sizeof));
-  /** `hit.source` of each packet; 0 unless a carried flow that is not known yet has it. */
+  /** `packet_meta.source` of each packet (see `sourceWord`); 0 unless its flow is carried and not yet offloaded. */
   readonly carriedBy = new Int32Array(TRACKED.packets);
   readonly #words = new Int32Array(this.summaries.buffer);
 

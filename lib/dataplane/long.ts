@@ -6,5 +6,5 @@ export function setLong(view: DataView, at: number, value: number): void {
   view.setUint32(at + 4, value % TWO_TO_32);
 }
 
-/** Above 2^53 - 1 the result is only close to the written number, so compare it with a known one. */
+/** Inexact above 2^53 - 1, so compare the result of untrusted input with a known value. */
 export const getLong = (view: DataView, at: number): number => view.getUint32(at) * TWO_TO_32 + view.getUint32(at + 4);

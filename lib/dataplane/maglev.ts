@@ -50,7 +50,7 @@ const OFFSET_SEED = 0x6d61676c; // arbitrary, but fixed: all MUXes and agents mu
 const SKIP_SEED = 0x65762d31;
 const CARRIER_SEED = 0x63617272;
 
-/** Returns a carrier DIP's lot for a slot, 0 to 2^30 - 1. The member's carrier with the lowest one gets the slot. */
+/** Returns a carrier DIP's rendezvous hash for a slot, below 2^30. The member's carrier with the lowest gets it. */
 export const carrierLot = (dipId: number, slot: number): number => mixWords(dipId, CARRIER_SEED, slot, 0) >>> 2;
 
 /** The permutation of a member has the slot (offset + n * skip) % size at position n. */
@@ -85,7 +85,7 @@ export function buildMaglevTable(size: number, members: readonly MuxPoolMember[]
   return { slots, dipIds: Uint32Array.from(active, (member) => member.dipId) };
 }
 
-/** (M4) `active` is in order of id. */
+/** Builds the table of a pool with agentless members (M4). `active` is sorted by id. */
 function withCarriers(size: number, active: readonly MuxPoolMember[]): MaglevTable {
   const dipIds = Uint32Array.from(active, ({ dipId }) => dipId);
   const byMember = groupBy([...active.keys()], (at) => memberIdOf(active[at]!)); // all indexes are in range
@@ -123,7 +123,7 @@ function turnsOf(members: readonly MuxPoolMember[], count: number): Uint16Array 
   return turns;
 }
 
-/** Returns the member that owns `hash` (32 bits, signed or not), or 0 if the pool takes no flows. */
+/** Returns the member that owns `hash` (32 bits, signed or not), or 0 if the table is empty. */
 export function maglevMember(table: MaglevTable, hash: number): number {
   const size = table.slots.length;
   return size === 0 ? 0 : table.dipIds[table.slots[(hash >>> 0) % size]!]!; // both indexes are in range by construction

@@ -1,21 +1,21 @@
-/** Facts about the members of a pool, from which `serving-members.ts` decides who gets new flows. */
+/** Facts about the members of a pool, from which `serving-members.ts` decides which get new flows. */
 import type { DipId, PoolId } from "../core/brands.js";
 import { LEASE_MS } from "../core/lease-time.js";
 
 /**
  * Results of a member's health check. Their positions, counted from 1, are their numbers in messages.
  *
- *     passing      its probes succeed
- *     pending      it has not been probed since it joined, or since its host booted or was silent
+ *     passing      its health checks succeed
+ *     pending      it has not been checked since it joined, or since its host booted or was silent
  *     failing      its port is open, and the service gives a wrong answer or none
- *     unanswered   nothing is known about its port: the backend is off, or a firewall drops the probes
+ *     unanswered   nothing is known about its port: the backend is off, or a firewall drops the checks
  *     closed       its backend refuses the connection or the datagram
  */
 export const VERDICTS = ["passing", "pending", "failing", "unanswered", "closed"] as const;
 export type HealthVerdict = (typeof VERDICTS)[number];
 export type BadVerdict = Exclude<HealthVerdict, "passing">;
 
-/** Reason for operators while the verdict is "pending". */
+/** Reason shown to operators while the verdict is "pending". */
 export const NOT_CHECKED = "not probed yet";
 
 export const verdictNumber = (verdict: HealthVerdict | null): number =>
@@ -25,21 +25,21 @@ export const verdictNumber = (verdict: HealthVerdict | null): number =>
 export const verdictOfNumber = (number: number): HealthVerdict | null => VERDICTS[number - 1] ?? null;
 
 /**
- * Orders of an operator, numbered like the verdicts: `adminState` up and down, a drain of the member or of its host,
- * and a drain whose time is over.
+ * Administrative states of a member: `adminState` up and down, a drain of the member or of its host, and a drain whose
+ * time is over. Their positions, counted from 1, are their numbers in messages.
  */
 export const ORDERS = ["up", "down", "drain", "drained"] as const;
 export type MemberOrder = (typeof ORDERS)[number];
 
 export interface MemberFacts {
-  /** Absent: its probes succeed, it has none, or `order` overrides them. */
+  /** Absent: the member's health checks succeed, it has none, or `order` overrides them. */
   readonly verdict?: BadVerdict;
   readonly order?: MemberOrder;
-  /** Its host does not answer. */
+  /** The member's host does not answer. */
   readonly silent?: true;
-  /** Its host has no route to the clients of one of the pool's VIPs. */
+  /** The member's host has no route to the clients of one of the pool's VIPs. */
   readonly unrouted?: true;
-  /** Place in the order of succession, from 1: in a pool with one active member, and of backups that serve alone. */
+  /** Position in the failover order, from 1. For pools with one active member, and backups that serve one at a time. */
   readonly rank?: number;
 }
 
@@ -59,13 +59,13 @@ export type MemberRole = (typeof MEMBER_ROLES)[number];
 
 /** One run of a pool's `commands` for a member. */
 export interface CommandRunFacts {
-  /** Counts the runs of one process of the agent, from 1. */
+  /** Sequence number of the run since the agent started, from 1. */
   readonly number: number;
   /** "active" for `promote`, and "standby" for `demote`. */
   readonly role: MemberRole;
   readonly epoch: number;
   readonly command: string;
-  /** Why it has failed; empty: it has succeeded. */
+  /** Why the command failed; empty: it succeeded. */
   readonly reason: string;
   readonly durationMs: number;
 }
@@ -81,7 +81,7 @@ export const runText = ({
 }: Pick<CommandRunFacts, "command" | "reason" | "durationMs">): string =>
   reason || `command ${command} succeeded in ${(durationMs / 1_000).toFixed(1)} s`;
 
-/** True if `a` replaces `b`. Two sides of a divided network may begin the same epoch; the lower id then wins. */
+/** True if `a` replaces `b`. Both sides of a network partition may begin the same epoch; the lower id then wins. */
 export const isLaterTerm = (a: ActiveTerm, b: ActiveTerm): boolean =>
   a.epoch > b.epoch || (a.epoch === b.epoch && a.dipId < b.dipId);
 

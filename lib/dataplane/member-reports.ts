@@ -35,11 +35,11 @@ export const readMemberLoads = (content: DataView): readonly MemberLoad[] =>
 /**
  * States of a member's port. Their positions are their numbers in messages.
  *
- *     open         it takes connections again
- *     restarting   it refuses them, and took them a few seconds ago
- *     closed       it has refused them for longer, or has never taken any
+ *     open         it accepts connections again
+ *     restarting   it refuses them, but accepted them a few seconds ago
+ *     closed       it has refused them for longer, or has never accepted any
  *     silent       it does not answer, as when its accept queue is full
- *     full         the member has its largest number of connections
+ *     full         the member has reached its `maxConnections`
  */
 const PORT_STATES = ["open", "restarting", "closed", "silent", "full"] as const;
 export type PortState = (typeof PORT_STATES)[number];
@@ -50,7 +50,7 @@ export interface PortReport {
   readonly state: PortState;
   /** Time in ms for which the rule's new connections are to prefer other members. */
   readonly avoidMs: number;
-  /** IP packet of the client that the member has not taken. Only the MUX that has sent it gets it. */
+  /** The client's SYN that the member has not accepted, as an IP packet. Only the MUX that forwarded it gets it. */
   readonly syn: Uint8Array | null;
 }
 

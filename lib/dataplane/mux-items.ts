@@ -40,30 +40,30 @@ export interface MuxVipItem {
    * the routes.
    */
   readonly announced: boolean;
-  /** Absent: every MUX announces it as its settings say. */
+  /** Which MUXes announce the VIP, and how. Absent: every MUX, as its settings say. */
   readonly placement?: Placement;
   /** Weight of the VIP's tenant when a MUX is overloaded (Ananta §3.6.2), 2 or more. Absent: 1. */
   readonly weight?: number;
-  /** Number for the VIP's tenant, see `tenantTag` in `digest.ts`. Absent: unknown. */
+  /** Hash of the VIP's tenant, see `tenantTag` in `digest.ts`. Absent: unknown. */
   readonly tenantTag?: number;
-  /** Absent below feature level 9: the MUX answers nothing. */
+  /** Absent below feature level 9: the MUX then answers no pings and rejects no closed ports. */
   readonly answers?: VipAnswers;
 }
 
-/** Packets that a MUX answers in the name of a VIP. */
+/** Which packets to a VIP the MUX answers itself. */
 export interface VipAnswers {
   readonly ping: boolean;
-  /** Ping needs a member of one of these pools that is up. Empty: it needs none. */
+  /** Pings are answered only while one of these pools has a member that is up. Empty: always. */
   readonly poolIds: readonly PoolId[];
-  /** Closed ports are refused. */
+  /** True: packets to closed ports are rejected, not silently dropped. */
   readonly rejects: boolean;
-  /** Inbound rules of the security groups and of the region, in order. A client must pass each list that has any. */
+  /** Ordered inbound rules of the security groups and of the region. A client must pass each non-empty list. */
   readonly security: readonly SecurityRuleItem[];
   readonly region: readonly SecurityRuleItem[];
 }
 
 /**
- * Packets to VIP:port go to a member of the pool. Key: vipId, protocol, port. Port 0 stands for all ports of the
+ * Packets to VIP:port go to a member of the pool. Key: vipId, protocol, port. Port 0 means all ports of the
  * protocol, and with protocol 0 for all packets to the VIP. Such a rule applies only if no exact rule, inbound NAT or
  * SNAT range has the port.
  */
@@ -105,19 +105,19 @@ export interface MuxPoolItem {
   readonly failOpen?: true;
   /** TCP flows of a member that goes down are reset. Absent: they stay. UDP flows always move. */
   readonly resetOnProbeDown?: true;
-  /** If no member takes new flows, they get a TCP reset or "port unreachable". Absent: no answer. */
+  /** If no member accepts new flows, these get a TCP reset or "port unreachable". Absent: no answer. */
   readonly rejects?: true;
   /** Absent: all members that are up share the flows. */
   readonly active?: ActiveMember;
   /** Absent: each connection goes to the owner of its Maglev slot, and stays there. */
   readonly dispatch?: Dispatch;
-  /** Time for which its rules with client affinity keep a client at its member (`sticky-clients.ts`). */
+  /** Time for which rules with client affinity keep a client at its member (`sticky-clients.ts`). */
   readonly affinitySeconds?: number;
 }
 
 /**
- * How a pool's TCP connections to single ports find their member (docs/concepts/choosing-a-backend.md). It has no
- * fields if only the limit of a member sends connections to another one than the owner of their slot.
+ * How a member is chosen for TCP connections to a pool's single-port rules (docs/concepts/choosing-a-backend.md). An
+ * empty object means that connections bypass the owner of their slot only if it has reached its `maxConnections`.
  */
 export interface Dispatch {
   /** A SYN that its member refuses or does not answer goes to another one. */
@@ -135,11 +135,11 @@ export interface ActiveMember extends ActiveTerm {
   readonly fenced?: true;
 }
 
-/** The member takes new flows. */
+/** The member accepts new flows. */
 export const MEMBER_UP = 0;
-/** The member's health checks fail: it takes no new flows, and its UDP flows move at once. */
+/** The member's health checks fail: it gets no new flows, and its UDP flows move at once. */
 export const MEMBER_DOWN = 1;
-/** The member takes no new flows, and keeps those that it has. */
+/** The member gets no new flows, and keeps those that it has. */
 export const MEMBER_DRAINING = 2;
 /** The member's remaining flows end: its drain is over, or another member is the active one. */
 export const MEMBER_ENDED = 3;
@@ -149,14 +149,14 @@ export interface MuxPoolMember extends MemberFacts {
   readonly dipId: DipId;
   /** Integer 0..1000. A member with 0 gets no new flows. */
   readonly weight: number;
-  /** Follows from the facts, see `withStates`. Absent: up. */
+  /** Derived from the `MemberFacts` by `withStates`. Absent: up. */
   readonly state?: Exclude<MemberState, 0>;
   readonly backup?: true;
   /** Present for a carrier DIP: the DIP of its agentless member. All its carriers together have `weight`. */
   readonly memberId?: DipId;
 }
 
-/** The DIP by which weights, ranks and terms know the member. */
+/** Returns the DIP id that identifies the member in weights, ranks and terms: `memberId` for a carrier DIP. */
 export const memberIdOf = ({ dipId, memberId }: Pick<MuxPoolMember, "dipId" | "memberId">): DipId => memberId ?? dipId;
 
 export interface MuxDipItem {
@@ -166,7 +166,7 @@ export interface MuxDipItem {
   readonly locator: IpAddress;
   /** Host of the DIP, whose key signs FastPath messages. Absent: the host gets none. */
   readonly hostId?: HostId;
-  /** As for a VIP. */
+  /** Hash of the DIP's tenant, as in `MuxVipItem`. */
   readonly tenantTag?: number;
 }
 

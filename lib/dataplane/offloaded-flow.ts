@@ -1,14 +1,14 @@
 /**
- * The contract between a host's pipeline and the kernel for offloaded flows: the pipeline has decided on them, and the
- * kernel translates their packets by itself. The state of a flow is a record in shared memory, laid out as `struct
- * record` in `agent/kernel/bpf/host.h`.
+ * The contract between a host's pipeline and the kernel for offloaded flows: the pipeline has admitted them, and the
+ * kernel translates their packets by itself. The state of a flow is a record in shared memory, laid out as
+ * `struct record` in `agent/kernel/bpf/host.h`.
  */
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Acl } from "./acl.js";
 import { HOST_BPF } from "./kernel-layouts.js";
 import { inWords } from "./struct-layout.js";
 
-/** A flow of a backend of this host, with what both directions need. */
+/** The addresses and ports that are needed to translate a backend's flow in both directions. */
 export interface OffloadedFlow {
   readonly protocol: number;
   /** Outer destination of packets from the network. Null: they arrive without an outer header. */
@@ -19,14 +19,14 @@ export interface OffloadedFlow {
   readonly remotePort: number;
   readonly vip: AddressWords;
   readonly vipPort: number;
-  /** Present if the host carries the flow: the end that its backend sees in place of the remote. */
+  /** Present for a carried flow: the address and port that the backend sees instead of the remote's. */
   readonly source?: FlowSource | undefined;
 }
 
 export interface FlowSource {
   readonly address: AddressWords;
   readonly port: number;
-  /** Place of the address among the sources for its backend (`carried-flows.ts`). */
+  /** Index of `address` in the list of source addresses for the backend (`carried-flows.ts`). */
   readonly index: number;
 }
 
@@ -47,55 +47,55 @@ export interface KernelEndpoint {
   readonly vipAcl: Acl;
   readonly backendAcl: Acl;
   readonly regionAcl: Acl;
-  /** Null: no other DIP of the locator has this port of the VIP. */
+  /** Null: no other DIP at this locator serves this port of the VIP, so there is nothing to choose. */
   readonly maglev: MaglevParams | null;
-  /** Number of the DIP in `maglev`. */
+  /** Number that represents this DIP in `maglev.owners`. */
   readonly backend: number;
-  /** The pipeline gets the backend's refusals. */
+  /** True: the backend's refusals of SYNs go to the pipeline, for redispatch. */
   readonly redispatches: boolean;
-  /** Name of the member for `setRoom` if it has a largest number of connections, else null. */
+  /** Key of the member for `setRoom` if it has `maxConnections`, else null. */
   readonly limitedAs: string | null;
-  /** It takes no packet without a lease. */
+  /** True: the endpoint accepts packets only while its port has a lease (`setLeases`). */
   readonly isFenced: boolean;
   /** Another endpoint leads to the same port of the backend. */
   readonly sharesPort: boolean;
-  /** It is for all ports of a VIP that also has SNAT ports. */
+  /** True for an all-ports endpoint of a VIP that also has SNAT ports. */
   readonly sharesVip: boolean;
   /** Present for a backend without an agent. `dropsHairpin`: the pipeline gets the backend's own flows to the VIP. */
   readonly carried?: { readonly sources: readonly AddressWords[]; readonly dropsHairpin: boolean };
   /**
-   * Present for a part of a range, or of all ports: its number of ports from `vipPort` on, and the first port of the
-   * whole. All parts share their stats, and so its limits.
+   * Present for one part of a port range or all-ports rule. The part has `portCount` ports from `vipPort` on, and
+   * `start` is the first port of the whole range. All parts share one set of stats and rate limits.
    */
   readonly range?: { readonly portCount: number; readonly start: number };
 }
 
-/** The choice among DIPs that share a locator and a port of a VIP. */
+/** Parameters with which the kernel chooses among DIPs that share a locator and a port of a VIP. */
 export interface MaglevParams {
   /** Key and distribution of the flow hash. */
   readonly hashKey: Uint8Array;
   readonly distribution: number;
   /** Number of the DIP that owns each Maglev slot; 0: the pipeline chooses. Rules of one pool share the array. */
   readonly owners: Uint16Array;
-  /** The backend tag on a SYN may name another DIP. */
+  /** True: a backend tag on a SYN may override the owner of the slot. */
   readonly readsTags: boolean;
 }
 
-/** Packets of an endpoint that the kernel has kept from the pipeline (`agent/kernel/bpf/host-floods.h`). */
+/** Counts of an endpoint's packets that the pipeline has not seen (`agent/kernel/bpf/host-floods.h`). */
 export interface EndpointStats {
-  /** Packets that it has translated and not logged, to the backend and from it, and their bytes. */
+  /** Packets that the kernel has translated without logging them, to the backend and from it, and their bytes. */
   readonly packetsIn: number;
   readonly packetsOut: number;
   readonly bytesIn: number;
   readonly bytesOut: number;
   /** Number of flows that have begun with these packets. */
   readonly begun: number;
-  /** Numbers of dropped packets: of clients that a security group denies, and of others. */
+  /** Dropped packets: `denied` by a security group, and `limited` by the flood limit. */
   readonly denied: number;
   readonly limited: number;
 }
 
-/** Maximum number of these endpoints. Each part of a range is one. */
+/** Maximum number of `KernelEndpoint`s. Each part of a port range counts as one. */
 export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 
 /** Number of records that are always usable. */
@@ -103,7 +103,7 @@ export const FIRST_RECORDS: number = HOST_BPF.maps.records.entries;
 
 /** The kernel's table of offloaded flows. */
 export interface KernelFlows {
-  /** Backends by the ids of their port DIPs, which use their interfaces. The host's tables keep it up to date. */
+  /** Maps each port DIP to the DIP of its backend, whose interface it uses. The host's tables keep it up to date. */
   backendIds?: ReadonlyMap<number, number>;
   /** True if the flows of a former process were still there when this process started. */
   readonly tookOver: boolean;
@@ -111,45 +111,40 @@ export interface KernelFlows {
   readonly hasAllEndpoints: boolean;
   /** Records of `RECORD_WORDS` words each, in memory shared with the kernel's program. */
   readonly records: Uint32Array;
-  /**
-   * Makes so many records usable, or returns the memory of all beyond `FIRST_RECORDS`. Returns false if memory
-   * is short.
-   */
+  /** Makes `records` records usable, or releases the memory beyond `FIRST_RECORDS`. False: out of memory. */
   fit(records: number): boolean;
   /**
-   * Adds a flow with the next `flush`. It is known while its record has this version. Returns false if the backend is
-   * not reachable this way.
+   * Adds a flow with the next `flush`. It stays offloaded while its record has this version. Returns false if the
+   * kernel cannot forward to the backend.
    */
   add(record: number, version: number, dipId: number, flow: OffloadedFlow): boolean;
   /** Passes added flows to the kernel, with one system call for many. */
   flush(): void;
   /** Removes an added flow. The caller has incremented the record's version before. */
   forget(record: number, dipId: number, flow: OffloadedFlow): void;
-  /**
-   * Makes the packets of a new connection pass through the pipeline, although the kernel has translated them so far.
-   */
+  /** Stops translating a new connection that the kernel began itself, so that its packets go through the pipeline. */
   endConnection(dipId: number, flow: OffloadedFlow): void;
-  /** Removes all flows whose record has another version. Examines every flow. */
+  /** Removes all flows whose version no longer matches their record's. Scans every flow. */
   clean(): void;
   /** Replaces the endpoints whose new flows the kernel translates. `hasAll`: the host has no others. */
   setEndpoints(endpoints: readonly KernelEndpoint[], hasAll?: boolean): void;
   /**
-   * Lets the kernel begin so many connections to a member, and one more for each that it sees end. Call it after the
-   * log has been read, and after each `setEndpoints`.
+   * Lets the kernel begin `connections` more connections to a member, plus one for each that it sees end. Call it after
+   * the log has been read, and after each `setEndpoints`.
    */
   setRoom(limitedAs: string, connections: number): void;
-  /** Shows the kernel that all flows of the log have been added that are due. It stops translating the other ones. */
+  /** Signals that all due flows of the log have been added. The kernel stops translating the other pending flows. */
   markCaughtUp(): void;
   /**
-   * Returns the open connections that have begun without the log since the last call. Their further segments are
-   * logged. Null: none has begun, so there was no search. Call it after the log has been read.
+   * Returns the open connections that have begun without being logged since the last call. Their further segments are
+   * logged. Null: there are none, so the table was not scanned. Call it after the log has been read.
    */
   takeUnlogged(): readonly UnloggedFlow[] | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void;
   /** Replaces the leases. The kernel drops the packets of offloaded flows to a port whose lease has ended. */
   setLeases(leases: readonly PortLease[]): void;
-  /** True if the flow's port has a lease, which may have ended. At first the leases are those of a former process. */
+  /** True if the flow's port has a lease, even an expired one. At startup, the leases are the previous agent's. */
   hasLease(flow: VipPort): boolean;
   /** Sets the outer sources whose packets are translated. */
   setMuxes(muxes: readonly AddressWords[]): void;
@@ -165,14 +160,14 @@ export interface PortLease {
   readonly vip: AddressWords;
   readonly protocol: number;
   readonly port: number;
-  /** End of the lease in ms, by the clock of this process. */
+  /** End of the lease in ms, on the clock of this process. */
   readonly untilMs: number;
 }
 
 export interface UnloggedFlow extends Omit<OffloadedFlow, "protocol" | "locator"> {
   readonly dipId: number;
   readonly remotePortInside: number;
-  /** Numbers behind the last bytes that both ends have sent. */
+  /** Next TCP sequence number of each end. */
   readonly nextOfRemote: number;
   readonly nextOfBackend: number;
 }
@@ -180,7 +175,7 @@ export interface UnloggedFlow extends Omit<OffloadedFlow, "protocol" | "locator"
 export interface InheritedFlow {
   read(): OffloadedFlow;
   readonly record: number;
-  /** The kernel knows the flow for as long as its record has this version. */
+  /** The flow stays offloaded for as long as its record has this version. */
   readonly version: number;
   /** Time in ms since its newest packet. */
   readonly idleMs: number;
@@ -194,10 +189,10 @@ export const RECORD_SEEN = RECORD.seen;
 export const RECORD_ACKNOWLEDGED = RECORD.acknowledged;
 export const RECORD_PACKETS = RECORD.packets;
 export const RECORD_BYTES = RECORD.bytes;
-/** `direction | tcpFlags << 8 | acks << 16`, followed by the sequence numbers of both FINs. */
+/** The agent's TCP state: `direction | tcpFlags << 8 | acks << 16`, then the sequence numbers of both FINs. */
 export const RECORD_SAVED = RECORD.saved;
 export const RECORD_COOKIE = RECORD.saved + 3;
-/** Bits of that word: the side has closed the connection, and the log has had no room to report it. */
+/** Flags in the word `RECORD_COOKIE`: this side has closed the connection, but the log was too full to report it. */
 export const LOST_END_OF_REMOTE = 1 << 29;
 export const LOST_END_OF_BACKEND = 1 << 30;
 export const LOST_ENDS = LOST_END_OF_REMOTE | LOST_END_OF_BACKEND;

@@ -14,7 +14,7 @@
 /** The link to the network. DIP ids start at 1. */
 export const WIRE_LINK = 0;
 
-/** The link of the host itself, which probes its backends. No DIP has this id. */
+/** The link of the host itself, for the health checks of its backends. No DIP has this id. */
 export const HOST_LINK = 0xffff_ffff;
 
 /** Maximum length of an IPv4 packet, by its 16-bit length field. */
@@ -41,14 +41,14 @@ export class PacketBatch {
   readonly lengths: Uint32Array;
   readonly links: Uint32Array;
   /**
-   * Link that a packet to `HOST_LINK` came from; the cookie of a logged packet (`kernel-ports.ts`); or, to a backend,
-   * `mixWords` of the destination before its translation. At a tap device it is the last four bytes of the sender's
-   * hardware address. `reserve` sets it to 0.
+   * One extra word per packet; `reserve` sets it to 0. For a packet to `HOST_LINK`: the link that it came from. For a
+   * logged packet: its cookie (`kernel-ports.ts`). To a backend: `mixWords` of the destination before translation. At a
+   * tap device: the last four bytes of the sender's MAC address.
    */
   readonly sources: Uint32Array;
   /**
-   * Number of data bytes per segment, if the kernel has joined TCP segments of the network to the only packet of the
-   * batch. They leave one by one if they leave with an outer header. 0: nothing was joined.
+   * Payload bytes per segment, if the batch's only packet consists of TCP segments that the kernel has coalesced (GRO).
+   * It is split into segments again if it leaves encapsulated. 0: not coalesced.
    */
   segmentBytes = 0;
   count = 0;

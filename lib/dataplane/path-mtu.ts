@@ -1,17 +1,17 @@
 /**
- * [pure] Path MTUs of tunnels (RFC 1191, RFC 8201; for tunnels RFC 2003 §5.1, RFC 2473 §7.1). A router on the way to a
- * host reports a packet that is too long for its next link. The report goes to the outer source, so every process that
- * encapsulates learns path MTUs: a MUX for packets to hosts and peers, a host for FastPath and second chance. The inner
- * sender gets a report, less the outer header, when it next sends a packet that does not fit.
+ * [pure] Path MTUs of tunnels (RFC 1191, RFC 8201; for tunnels RFC 2003 §5.1, RFC 2473 §7.1). A *report* is the ICMP
+ * "too big" of a router on the path to a host. It goes to the outer source, so every process that encapsulates learns
+ * path MTUs: a MUX for packets to hosts and peers, a host for FastPath and second chance. The inner sender gets a
+ * report, less the outer header, when it next sends a packet that does not fit.
  *
- *     sent, longer than LEAST -> stored: destination, longest packet, time
- *     "too big" about a packet to that destination, not longer than the longest one lately -> its MTU, for ten minutes
+ *     packet longer than PATH_MTU_LEAST is sent         -> store destination, longest packet, time
+ *     report quotes a packet no longer than that one    -> use its MTU for the destination, for ten minutes
  *
  * (M1) A report is accepted only if it answers a packet that was sent. The quoted source and destination must be those
  * of a tunnel in use, and a packet of the quoted length must have been sent there in the last seconds. Callers check
  * more if the packet contains a secret.
  * (M2) A learned MTU is at least 576 for IPv4 and 1,280 for IPv6, and never stops packets for which `isShortest` is
- * true, because their senders cannot send shorter ones. Only time raises it, no report (RFC 1191 §6.3, RFC 8201 §4).
+ * true, because their senders cannot send shorter ones. Only expiry raises it (RFC 1191 §6.3, RFC 8201 §4).
  * (M3) The memory is limited: if there are too many destinations, the one learned first is removed. Nothing is
  * allocated per packet.
  */
@@ -166,7 +166,7 @@ export class PathMtus {
     return ((now - this.#learnedAt[record]!) | 0) >= LEARNED_MS;
   }
 
-  /** (M3) */
+  /** Evicts one learned MTU, in round-robin order (M3). */
   #forgetOne(): void {
     this.#remove(this.#hand);
     this.#hand = (this.#hand + 1) % this.#records.capacity;
@@ -213,7 +213,7 @@ export class PathMtus {
   }
 }
 
-/** Returns the MTU to use after a report of `named` about a packet of `sentBytes`; 0: ignore the report. */
+/** Returns the MTU to use if a report names the MTU `named` for a packet of `sentBytes`; 0: ignore the report. */
 function usableMtu(family: number, named: number, sentBytes: number): number {
   if (named >= sentBytes) return 0; // the packet would have fitted
   if (family === 6) return named < IPV6_MTU_MIN_BYTES ? 0 : named; // RFC 8201 §4

@@ -1,20 +1,20 @@
 /**
- * Pinned flows: connections that the tables of the MUXes lead to another backend than their own, and that second chance
- * does not find. They result from changes: a rule gets another pool, port or distribution, or is removed. The MUX that
- * saw a flow begin has an entry for it. The other MUXes learn the backend from its host, so that the flow also survives
- * the end of its MUX.
+ * Pinned flows: connections that the MUXes' tables would send to the wrong backend, and that second chance cannot find.
+ * They result from changes: a rule gets another pool, port or distribution, or is removed. The MUX that saw a flow
+ * begin has an entry for it. The other MUXes learn the backend from its host, so that the flow also survives the loss
+ * of its MUX.
  *
  *     host: NAT entry of a pinned flow --message, signed with the host's key--> every MUX --> entry in its flow table
  *
- * A host also *orphans* flows of datagrams that its backend does not serve any more. Their clients may send from the
- * same port for ever, and would stay with a former member that is dead.
+ * A host also reports *orphaned* flows: UDP flows that its backend no longer serves. Their clients may send from the
+ * same port for ever, and would otherwise stay with a dead former member.
  *
- *     host: no endpoint, "port unreachable", or a failed probe --message--> every MUX --> entry removed
+ *     host: no endpoint, "port unreachable", or a failed health check --message--> every MUX --> entry removed
  *
  * Connections that a MUX has dispatched to another member than the owner of their slot are pinned flows from the start.
  *
- * Two backends may answer copies of one SYN, and the MUX may keep the one that the client has not taken. Its host
- * orphans the connection, and second chance finds the other host, which then reports it.
+ * Two backends may answer copies of one SYN, and the MUX may remember the one that the client did not choose. That host
+ * reports the connection as orphaned. Second chance finds the other host, which reports it as pinned.
  *
  * The content of a message (`host-message.ts`) lists flows of its DIP. Addresses are four words, IPv4 as
  * ::ffff:a.b.c.d.
@@ -26,12 +26,12 @@
  * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with
  * the key of the DIP's host, and compares the tenants of DIP and VIP.
  * (T2) A report of pinned flows adds missing entries, and corrects those that name another DIP of the same locator. It
- * changes the way of no flow that a MUX has forwarded, so an old message cannot harm a newer flow.
- * (T3) An orphaned flow loses its entry only if that leads to this DIP's locator. A flow of datagrams also keeps it
- * while its member takes new flows of the rule, and a connection while it has a successor.
+ * redirects no flow that a MUX has forwarded, so an old message cannot harm a newer flow.
+ * (T3) An orphaned flow's entry is removed only if it points to this DIP's locator. A UDP flow also keeps its entry
+ * while its member accepts new flows of the rule, and a TCP connection while a newer one on its ports is pending.
  */
 
-/** UDP port at both ends. */
+/** UDP source and destination port of the messages of `host-message.ts`. */
 export const HOST_MESSAGE_PORT = 46_803;
 /** Maximum number of flows in one message, which then fits 1,500 bytes with all headers. */
 export const FLOW_LIST_MAX = 32;

@@ -5,10 +5,10 @@
 import type { AddressFamily } from "../core/address.js";
 import type { IpAddress } from "../core/brands.js";
 
-/** The part of one MUX in a placement. */
+/** How one MUX announces a VIP. */
 export interface Place {
   readonly mux: string;
-  /** True: it answers ARP and neighbour discovery at its one interface. False: it uses its setting `routes`. */
+  /** True: the MUX answers ARP and neighbour discovery on one interface. False: it uses its setting `routes`. */
   readonly layer2: boolean;
   /** Interfaces at which the VIP's packets arrive. Empty: `io.interface`. */
   readonly interfaces: readonly string[];
@@ -21,7 +21,7 @@ export interface Placement {
   readonly places: readonly Place[];
   /** BGP communities besides those of the MUX's settings. */
   readonly communities: readonly string[];
-  /** True for a VIP of layer 2 in no subnet of its interfaces. It needs a route on a router. */
+  /** True for a layer-2 VIP outside the subnets of its interfaces. A router needs a route to it. */
   readonly offSubnet: boolean;
 }
 

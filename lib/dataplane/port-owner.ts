@@ -1,5 +1,5 @@
 /**
- * [pure] Says who owns a port of a VIP. MUXes forward by this order, and the Managers explain flows by it.
+ * [pure] Looks up the owner of a VIP's port. MUXes forward, and the Managers explain flows, with this precedence.
  * `find_service` in `mux/kernel/bpf/balance.h` is the same for the kernel.
  */
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../packet/ipv4.js";
@@ -24,10 +24,10 @@ export interface PortTables {
   readonly snat: Table;
 }
 
-/** One number for `kindOf` and `targetOf`, so that a packet allocates nothing. */
+/** Kind and target packed into one number, so that a look-up allocates nothing. See `kindOf` and `targetOf`. */
 export type PortOwner = number;
 
-/** Only TCP and UDP have ports. */
+/** `port` is ignored for protocols other than TCP and UDP, which match only all-port rules. */
 export function ownerOfPort(tables: PortTables, vipId: number, protocol: number, port: number): PortOwner {
   if (protocol === PROTOCOL_TCP || protocol === PROTOCOL_UDP) {
     const rule = tables.rules.find(vipId, protocol, port);

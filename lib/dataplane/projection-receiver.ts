@@ -83,7 +83,7 @@ export class ProjectionReceiver<Item> {
     return step.snapshot ? this.#receiveView(step, position) : this.#receiveChanges(step, position);
   }
 
-  /** (P5) */
+  /** Records that the caller has put the delta of this position in force (P5). */
   inForce(position: Position): void {
     if (comparePositions(position, this.#position) > 0) this.#position = position;
   }

@@ -112,7 +112,7 @@ export class ProjectionStore<Item extends MuxItem | HostItem> {
     return [...(this.#comparison?.steps.values() ?? [])].filter(({ before }) => before === null);
   }
 
-  /** Puts some of the `additions` in force before the rest. The comparison continues. */
+  /** Puts some of the `additions` in force before the snapshot is complete. The comparison continues. */
   commitAhead(steps: readonly PlanStep<Item>[]): void {
     const comparison = this.#comparison;
     if (comparison === null) return;

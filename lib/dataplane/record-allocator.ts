@@ -1,21 +1,21 @@
 /**
- * Assigns the record numbers of a table whose memory follows its use. The fields of record r are at index r of
- * *columns*. They are typed arrays for the whole capacity, which take memory only where they are written.
+ * Allocates the record numbers of a table whose memory grows and shrinks with use. The fields of record r are at index
+ * r of *columns*: typed arrays for the whole capacity, which occupy memory only where they are written.
  *
  * A new record comes from the lowest block that has room. The upper blocks therefore become empty when the table
- * shrinks, and `trim` returns their memory. Zeros must be a valid state of a free record.
+ * shrinks, and `trim` releases their memory. Zeros must be a valid state of a free record.
  */
 export const NO_RECORD = -1;
 export const BLOCK_RECORDS = 16_384;
 
 export interface TableMemory {
-  /** Returns zeros that take memory only where they are written. */
+  /** Returns a zeroed buffer that occupies physical memory only where it is written. */
   reserve(bytes: number): ArrayBuffer;
-  /** Returns the memory of a part of such a buffer, which has zeros afterwards. */
+  /** Releases the physical memory of a part of a reserved buffer. The part reads as zeros afterwards. */
   discard(part: Uint8Array): void;
 }
 
-/** Keeps what it has once got from the system. */
+/** Ordinary heap buffers. `discard` only zeroes them, and releases no memory. */
 export const HEAP_MEMORY: TableMemory = {
   reserve: (bytes) => new ArrayBuffer(bytes),
   discard: (part) => void part.fill(0),
@@ -30,12 +30,12 @@ export class RecordAllocator {
   readonly capacity: number;
   readonly memory: TableMemory;
   size = 0;
-  /** No record from this one on is in use. */
+  /** All records in use have a number below this. */
   end = 0;
   readonly #columns: ArrayBuffer[] = [];
   /** Free lists: for each free record, the number of the next free one in its block, plus 1. */
   readonly #nextFree: Uint32Array;
-  /** Use of each block: its first free record plus 1, and how many records are and have been in use. */
+  /** Per block: its first free record plus 1, and the numbers of records in use now and ever since its last trim. */
   readonly #blocks: { firstFree: number; used: number; touched: number }[];
   #lowest = 0;
 
@@ -73,7 +73,7 @@ export class RecordAllocator {
 
   free(record: number): void {
     const number = (record / BLOCK_RECORDS) | 0;
-    const block = this.#blocks[number]!; // of a record in use
+    const block = this.#blocks[number]!; // a record in use has a block
     this.#nextFree[record] = block.firstFree;
     block.firstFree = record + 1;
     block.used--;
@@ -81,7 +81,7 @@ export class RecordAllocator {
     if (number < this.#lowest) this.#lowest = number;
   }
 
-  /** Returns the memory of the empty blocks after the first one. `mayGo` gets the range of their records. */
+  /** Releases the memory of empty blocks, except block 0. `mayGo` gets a block's records [first, end) and can veto. */
   trim(mayGo: (first: number, end: number) => boolean = () => true): void {
     this.end = 0;
     for (const [number, block] of this.#blocks.entries()) {

@@ -38,7 +38,7 @@ export class RecordTable {
     const found = this.#index.find(hash, a, b, c, d);
     if (found !== NOT_FOUND) return found;
     if (this.size === this.capacity) return NOT_FOUND;
-    const record = this.#freeCount === 0 ? this.end++ : this.#free[--this.#freeCount]!; // in the stack
+    const record = this.#freeCount === 0 ? this.end++ : this.#free[--this.#freeCount]!; // the stack is not empty
     this.#used[record] = 1;
     this.#index.insert(record, hash, a, b, c, d);
     return record;

@@ -8,7 +8,8 @@ export interface SecurityRuleItem {
   /** Ports "8080" or "9000-9010"; empty: all. Only for tcp and udp. */
   readonly ports: readonly string[];
   /**
-   * The other end: a CIDR, "sg:tenant/name" (came through a VIP with that group), or "probe" (the host's own probes).
+   * The other end: a CIDR, "sg:tenant/name" (came through a VIP with that group), or "probe" (the host's health
+   * checks).
    */
   readonly peer: string;
   readonly action: "allow" | "deny";

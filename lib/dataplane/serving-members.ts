@@ -1,6 +1,6 @@
 /**
  * The rule that decides which members of a pool get new flows (docs/concepts/failover.md). It depends only on the
- * pool's item, so Managers and MUXes that know the same facts build the same Maglev table.
+ * pool's item, so Managers and MUXes with the same facts build the same Maglev table.
  *
  * Each member has a *standing*, and only the best standing in the pool serves:
  *
@@ -8,13 +8,13 @@
  *     failing                \
  *     pending, unanswered     } only if the pool fails open
  *     closed                 /
- *     silent                 the last resort, since its host may only be busy: if it is up otherwise, or fails open
+ *     silent                 last resort, as its host may only be busy; if otherwise up, or if the pool fails open
  *
  * Within each standing, an *unrouted* member comes after the others: its host cannot answer the clients of some VIP. A
- * network that fails for all hosts thus takes no member out, and the pool's other VIPs stay served.
+ * network that fails for all hosts thus excludes no member, and the pool's other VIPs stay served.
  *
- * A member without weight, one that drains, and one with `adminState: down` have none. In a pool with one active
- * member, that one serves while it has the best standing. Of backups with a rank, only the first serves.
+ * A member with weight 0, a draining one, and one with `adminState: down` never serve. In a pool with one active
+ * member, that member serves while it has the best standing. Of ranked backups, only the first serves.
  *
  * An agentless member has a row for each carrier DIP. These have their own standings, and count as one member.
  */
@@ -31,13 +31,13 @@ import {
   type MuxPoolMember,
 } from "./mux-items.js";
 
-// An unrouted member has the odd number after its standing.
+// Standings, best first. They are even, because an unrouted member gets its standing plus 1.
 const UP = 0;
 const FAILING_OPEN: Readonly<Record<BadVerdict, number>> = { failing: 2, pending: 4, unanswered: 4, closed: 6 };
 const LAST_RESORT = 8;
 const NEVER = 10;
 
-/** True for a member of which only the state is known. Managers below `LEVEL_OF.memberFacts` send no facts. */
+/** True if the member has a `state` but no `MemberFacts`, as sent by Managers below `LEVEL_OF.memberFacts`. */
 export const lacksFacts = ({ state, verdict, order, silent, unrouted, rank }: MuxPoolMember): boolean =>
   state !== undefined && (verdict ?? order ?? silent ?? unrouted ?? rank) === undefined;
 
@@ -56,7 +56,7 @@ export function bestMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
   return best === NEVER ? [] : pool.members.filter((member) => standingOf(member, pool) === best);
 }
 
-/** Number of members that these rows belong to. */
+/** Returns the number of distinct members. All carrier DIPs of an agentless member count as one. */
 export const countOf = (rows: readonly MuxPoolMember[]): number => new Set(rows.map(memberIdOf)).size;
 
 export function servingMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
@@ -72,7 +72,7 @@ export function servingMembers(pool: MuxPoolItem): readonly MuxPoolMember[] {
   return best.filter(({ rank = firstRank }) => rank === firstRank);
 }
 
-/** The unrouted members, if others serve in their place. */
+/** Returns the unrouted members, if other members serve instead of them. */
 export function passedOver(pool: MuxPoolItem): readonly MuxPoolMember[] {
   const all = pool.members.filter(({ unrouted }) => unrouted);
   return all.length > 0 && bestMembers(pool).some(({ unrouted }) => !unrouted) ? all : [];
@@ -84,8 +84,8 @@ export const failsOpen = (pool: MuxPoolItem): boolean =>
 
 /**
  * Returns the member that takes over from the active one, or null if nothing changes. The active member stays for as
- * long as it can serve, and while its first probe is under way. The first election waits for first probes, too, so that
- * it does not depend on which host reports first.
+ * long as it can serve, and while its first health check is pending. The first election waits for pending health
+ * checks, too, so that it does not depend on which host reports first.
  */
 export function successorIn(pool: MuxPoolItem): DipId | null {
   const { active, members } = pool;

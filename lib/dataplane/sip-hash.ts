@@ -42,7 +42,7 @@ export function sipHash128(key: Uint8Array, bytes: Uint8Array, out: Uint8Array, 
 /** Compares in constant time, so that the time does not show where the tags differ. */
 export function isEqualTag(bytes: Uint8Array, at: number, tag: Uint8Array): boolean {
   let difference = 0;
-  for (let i = 0; i < SIP_TAG_BYTES; i++) difference |= bytes[at + i]! ^ tag[i]!; // both have that many
+  for (let i = 0; i < SIP_TAG_BYTES; i++) difference |= bytes[at + i]! ^ tag[i]!; // both have `SIP_TAG_BYTES` bytes
   return difference === 0;
 }
 

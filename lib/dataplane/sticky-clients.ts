@@ -1,7 +1,7 @@
 /**
  * Sticky clients: in a pool with `affinitySeconds`, rules with client affinity keep a client at its member when the
- * Maglev table changes. A client is known by the hash that selects its slot. Only its host can tell it from a forged
- * source, so hosts write the stick tables of all MUXes:
+ * Maglev table changes. A client is identified by the hash that selects its slot. Only the host can distinguish a real
+ * client from a forged source address, so hosts write the stick tables of all MUXes:
  *
  *     host: a handshake, or a flow's second datagram --STICKY_CLIENTS--> every MUX: entry in its stick table
  *     host: all its clients, when a MUX starts and every minute --STICKY_CLIENTS--> every MUX
@@ -11,12 +11,12 @@
  *
  *     0   4  id of the pool
  *     4   4  id of the member's DIP
- *     8   8  first client: its hash 4; its age in ms times two, plus one if it has sent datagrams 4
+ *     8   8  per client: hash (4 bytes); age in ms times two, plus one for UDP (4 bytes)
  *
- * An empty list ends a member's report of all. A MUX that has started waits for these before it announces.
+ * An empty list ends a member's full report. A MUX that has started waits for the full reports before it announces.
  *
- * (A1) The member that a client has used last has it. Ages make that independent of the order of messages.
- * (A2) No client displaces another. One that finds no room follows the hash alone.
+ * (A1) A client belongs to the member that it used last. Ages make that independent of the order of messages.
+ * (A2) No client is evicted for another. A client that finds no room in the table follows the hash alone.
  */
 
 /** UDP port at both ends of a MUX's answer. */
@@ -39,10 +39,10 @@ export interface ClientList {
   readonly clients: readonly StickyClient[];
 }
 
-/** Interval in ms of a host's reports. It names a client once, however many flows that has begun in this time. */
+/** Interval in ms of a host's reports. A report lists a client once, however many flows the client has begun. */
 export const REPORT_MS = 100;
 
-/** Age in ms at which a client is forgotten. */
+/** Age in ms at which a sticky client expires. */
 export const lifetimeMsOf = (affinitySeconds: number): number => affinitySeconds * 1_000 + REPORT_MS;
 
 /** Returns the contents of as many messages as the list needs, which is at least one. */
@@ -71,14 +71,14 @@ export function readClientList(content: DataView): ClientList | null {
   return { poolId: content.getUint32(0), dipId: content.getUint32(4), clients };
 }
 
-/** A pool has one account for its TCP clients, and one for those of UDP, whose sources anybody can forge. */
+/** Returns a quota's id. A pool has one quota for TCP clients, and one for UDP clients, whose sources can be forged. */
 export const accountOf = (poolId: number, isUdp: boolean): number => poolId * 2 + Number(isUdp);
 export const poolOfAccount = (account: number): number => account >>> 1;
 export const isUdpAccount = (account: number): boolean => (account & 1) === 1;
 
 /**
- * Shares the room of a table. An account grows only while it is smaller than the free room, so a flood leaves half. The
- * accounts of UDP also share half of the table in that way.
+ * Shares a table among accounts (`accountOf`). An account grows only while it is smaller than the free room, so a flood
+ * fills at most half of the table. UDP accounts also share half of the table by the same rule.
  */
 export class ClientQuotas {
   /** Number of clients in all accounts. */

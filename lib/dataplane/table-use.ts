@@ -4,7 +4,7 @@ import type { GaugeSnapshot } from "./contract.js";
 /** Share of a table's capacity from which it counts as nearly full. */
 const NEARLY_FULL = 4 / 5;
 
-/** The texts do not follow the number of entries, so that reports of them stay rare. */
+/** Returns a warning per nearly full table. It omits the number of entries, so that reports seldom change. */
 export const fullTables = ({ entries, capacities }: Pick<GaugeSnapshot, "entries" | "capacities">): readonly string[] =>
   Object.entries(capacities).flatMap(([table, capacity]) => {
     const used = entries[table] ?? 0;

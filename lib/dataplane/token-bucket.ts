@@ -1,4 +1,4 @@
-/** Limits a rate: allows `burst` events at once, and `perSecond` on average. For answers that packets cause. */
+/** Limits a rate: allows `burst` events at once, and `perSecond` on average. Used for replies that packets trigger. */
 export class TokenBucket {
   readonly #perMs: number;
   readonly #burst: number;

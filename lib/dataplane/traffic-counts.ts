@@ -1,6 +1,6 @@
 /** Numbers that hosts keep for each VIP and backend (docs/reference/diagnostics.md). "In" is towards the backend. */
 
-/** The first four are pairs by side of the flow: the remote's packets, then the backend's. */
+/** Order matters: the first four are two pairs, each with the remote's count and then the backend's. */
 export const COUNT_NAMES = [
   "packetsIn",
   "packetsOut",

@@ -18,7 +18,7 @@ import type { RecordAllocator } from "./record-allocator.js";
 
 export const NOT_FOUND = -1;
 
-/** Least number of buckets of an index that follows its use. */
+/** Minimum number of buckets of a resizable index. */
 const BUCKETS_MIN = 16_384;
 
 export class WordIndex {
@@ -28,13 +28,13 @@ export class WordIndex {
   readonly #hashes: Int32Array;
   readonly #records: RecordAllocator | null;
   #buckets: Uint32Array;
-  /** Zeros, to which the buckets move when their number changes. */
+  /** Zeroed array into which `#resize` rehashes the buckets. */
   #spare: Uint32Array;
   #mask: number;
 
   /**
-   * The caller assigns the record numbers. `records` is their number, or their allocator: then the index's memory
-   * follows its use.
+   * The caller assigns the record numbers. `records` is their count for an index of fixed size, or their allocator for
+   * an index that grows and shrinks with use.
    */
   constructor(records: number | RecordAllocator) {
     const isFixed = typeof records === "number";
@@ -68,8 +68,8 @@ export class WordIndex {
   }
 
   /**
-   * Returns a record with the first three words of a key, or `NOT_FOUND`. `hash` must depend only on these. `after`:
-   * the result of the last call, to get the next record; `NOT_FOUND`: the first.
+   * Iterates over the records whose key begins with the words a, b, c. `hash` must depend only on these. `after` is the
+   * previous result, or `NOT_FOUND` to get the first record. Returns `NOT_FOUND` at the end.
    */
   findNext(hash: number, a: number, b: number, c: number, after: number): number {
     const keys = this.keys;
@@ -106,7 +106,7 @@ export class WordIndex {
     [this.#buckets, this.#spare] = [this.#spare, this.#buckets];
     this.#mask = buckets - 1;
     for (let at = 0; at < before.length; at++) if (before[at] !== 0) this.#place(before[at]! - 1);
-    this.#records!.memory.discard(new Uint8Array(before.buffer, 0, before.byteLength)); // a fixed index is large enough
+    this.#records!.memory.discard(new Uint8Array(before.buffer, 0, before.byteLength)); // a fixed index never resizes
   }
 
   /** Removes a record that is in the index. */

@@ -48,7 +48,7 @@ export class CountersReporter {
     active.send({ networks });
   }
 
-  /** Makes the next `declareNetworks` send them, also if they have not changed. */
+  /** Makes the next `declareNetworks` send the networks even if they have not changed. */
   repeatNetworks(): void {
     this.#declared = null;
   }

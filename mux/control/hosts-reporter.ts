@@ -6,9 +6,9 @@ import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { HostProbes } from "../hosts/host-probes.js";
 import type { HostVerdict } from "../hosts/probed-host.js";
 
-/** Interval of reports in ms while a host that has ever answered is not good. */
+/** Interval of reports in ms while a host that has answered before is silent or lossy. */
 const BAD_REPORT_MS = 250;
-/** Delay in ms of a repeated report. The leader counts it only after a renewal, which is sent at once. */
+/** Delay in ms of a repeated report. The leader accepts reports only after a lease renewal, which goes out first. */
 const REPEAT_MS = 5;
 
 const VERDICTS: Readonly<Record<HostVerdict, ananta.v1.HostVerdict>> = {
@@ -42,7 +42,7 @@ export class HostsReporter {
     this.#report();
   }
 
-  /** Call it when the last report may not have reached the present leader. */
+  /** Sends the report again. Call it when the last one may not have reached the current leader. */
   repeat(): void {
     if (this.#timer === null) return;
     this.#timer.cancel();

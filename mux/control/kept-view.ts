@@ -3,9 +3,9 @@
  * (docs/internals/decisions/0055). There is one record for each page of SNAT ranges and for each other item, and a head
  * with position and digest.
  *
- * (K1) The head is written last. Items that do not have its digest are not used.
+ * (K1) The head is written last. Items that do not match its digest are not used.
  * (K2) The copy is not used if the MUX has not run for `AGE_MAX_MS`, or has left the pool since.
- * (K3) A disk that fails costs the copy, and nothing else.
+ * (K3) After a disk failure the copy is no longer written, and the MUX keeps running.
  */
 import type { AbstractBatchOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -20,7 +20,7 @@ import { RangePages, rangesOfPage } from "./range-pages.js";
 
 /** Delay in ms before a write, because the view changes in bursts. */
 const WRITE_DELAY_MS = 1_000;
-/** Least delay in ms for each record of the last write, so that steady change leaves the processor to the packets. */
+/** Minimum delay in ms per record of the last write, so that constant changes leave the CPU to the packets. */
 const DELAY_PER_RECORD_MS = 10;
 const WRITE_DELAY_MAX_MS = 5_000;
 /** Interval in ms at which the head is written while nothing changes. */
@@ -29,11 +29,11 @@ const REFRESH_MS = 600_000;
 const AGE_MAX_MS = 86_400_000;
 /** Number of records in one write: about a millisecond of work between two batches of packets. */
 const RECORDS_PER_WRITE = 256;
-/** Number of ranges that take about as long. */
+/** Number of SNAT ranges in one write, also about a millisecond of work. */
 const RANGES_PER_WRITE = 16_384;
 /** abstract-level leaves this option to its implementations. All implementations in use support it. */
 const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
-/** A MUX that begins again within its process finds the store locked until the last write of the former one is done. */
+/** After a restart within the process (`RenewingMux`), the store is locked until the old MUX has finished writing. */
 const OPEN_ATTEMPTS = 40;
 const OPEN_PAUSE_MS = 25;
 const FORMAT_VERSION = 1;
@@ -65,7 +65,7 @@ export class KeptView {
   readonly #clusterId: string;
   /** Whole view that replaces all records with the next write, or null. */
   #whole: readonly MuxItem[] | null = null;
-  /** Changes after it by key; null removes the item. */
+  /** Unwritten changes on top of `#whole` or the disk, by key; null removes the item. */
   #changes = new Map<StoreKey, MuxItem | null>();
   /** Ranges as they are on disk. Only `#write` changes them. */
   #pages = new RangePages();
@@ -113,7 +113,7 @@ export class KeptView {
     return null;
   }
 
-  /** Notes a delta that is in force. The first one is a whole view. */
+  /** Queues a delta that is in force for writing. The first delta must be a whole view. */
   follow(delta: TableDelta<MuxItem, MuxChange>, position: Position, digest: string): void {
     if (this.#isOver) return;
     this.#inForce = { position, digest };
@@ -130,7 +130,7 @@ export class KeptView {
     if (this.#writing === null) this.#schedule();
   }
 
-  /** `hasLeft`: the MUX is no member any more, so hosts would refuse its packets (K2). */
+  /** `hasLeft`: the MUX has left the pool, so hosts would refuse its packets. The copy is then invalidated (K2). */
   async close(hasLeft: boolean): Promise<void> {
     await this.#writing;
     this.#timer?.cancel();
@@ -150,7 +150,7 @@ export class KeptView {
     return this.#env.clock.wallMs() - head.wallMs > AGE_MAX_MS ? "it is older than a day" : head;
   }
 
-  /** Like `#head`, for the whole view. */
+  /** Returns the whole view, the reason why the copy is not used, or null for an empty folder. */
   async #read(): Promise<StoredView | string | null> {
     const head = await this.#head();
     if (head === null || typeof head === "string") return head;
@@ -158,7 +158,7 @@ export class KeptView {
     for await (const [key, value] of this.#store.iterator(ITEMS)) {
       const name = new TextDecoder().decode(key);
       if (name.startsWith(PAGE_PREFIX)) {
-        items.push(...rangesOfPage(Number(name.slice(PAGE_PREFIX.length)), value)); // the digest is their checksum
+        items.push(...rangesOfPage(Number(name.slice(PAGE_PREFIX.length)), value)); // the digest verifies them
         continue;
       }
       const item = decodeChecked(value) as MuxItem | null;
@@ -211,7 +211,7 @@ export class KeptView {
     await this.#store.batch([...batch, { type: "put", key: HEAD_KEY, value: encodeChecked(head) }], SYNCED); // (K1)
   }
 
-  /** (K3) */
+  /** Awaits a write. If it fails, logs the error and stops all further writes (K3). */
   async #orGiveUp(write: Promise<void>): Promise<void> {
     try {
       await write;
@@ -233,7 +233,7 @@ function* entriesOf(
 const recordOf = (name: string, value: Uint8Array | null): Write =>
   value === null ? { type: "del", key: utf8(name) } : { type: "put", key: utf8(name), value };
 
-/** Puts ranges into `pages` on the way. Yields null where so many were handled that packets should get their turn. */
+/** Yields the writes for `entries`, and updates `pages`. Yields null every `RANGES_PER_WRITE` ranges, for a pause. */
 function* recordsOf(entries: Iterable<readonly [StoreKey, MuxItem | null]>, pages: RangePages): Iterable<Write | null> {
   function* changedPages(): Iterable<Write> {
     for (const [number, bytes] of pages.takeChanged()) yield recordOf(`${PAGE_PREFIX}${number}`, bytes);

@@ -4,7 +4,7 @@
  *
  *     MUX      ack 7 sent ......... heartbeat "7 confirmed" ......................... lease over
  *              |<-------------------------- leaseMs ------------------------------------>|
- *     leader        ack 7 heard |<------------- leaseMs + withdrawal + margin ------------------>| may count it as lost
+ *     leader     ack 7 received |<------------- leaseMs + withdrawal + margin ------------------>| may count it as lost
  *
  * (L1) The lease begins when the confirmed renewal was *sent*, by the monotonic clock. It therefore never ends later
  * than the leader assumes, whatever delays the network had.
@@ -26,7 +26,7 @@ export type LeaseState =
   | "held"
   /** Expired, and nothing proves that the Managers have worked since. The MUX keeps forwarding and announcing (L2). */
   | "over"
-  /** Expired, and a quorum has worked since. The MUX withdraws its routes if a peer relieves it. */
+  /** Expired, and a quorum has worked since. The MUX withdraws its routes if a peer takes over (`peers/cover.ts`). */
   | "lost";
 
 export class Lease {
@@ -62,7 +62,7 @@ export class Lease {
     const { confirmedRenewal } = beat;
     if (confirmedRenewal <= this.#confirmed || confirmedRenewal > this.#newest) return; // old, or unknown
     this.#confirmed = confirmedRenewal;
-    // its time is no longer stored; a newer renewal will be confirmed
+    // The send time of this renewal has been overwritten. A newer renewal will be confirmed.
     if (this.#newest - confirmedRenewal >= RENEWALS_MAX) return;
     this.#expiresAtMs = this.#sentAtMs[confirmedRenewal % RENEWALS_MAX]! + this.#leaseMs; // (L1); the slot is in range
   }

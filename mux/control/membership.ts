@@ -13,7 +13,7 @@
  *     any state --stop--> withdrawn, leaving --no longer a member--> stopped
  *
  * (M1) Only a drain or a stop takes away the last routes of a VIP. For any other reason a MUX withdraws only when a
- * peer has relieved it (peers/cover.ts), and it stands in, in whatever state, when it hears no member that announces.
+ * peer has relieved it (peers/cover.ts). It *stands in* (announces in any state) if no other member is announcing.
  * (M2) Each membership has its own incarnation. After a withdrawal for a lost lease the MUX leaves and joins again, so
  * that a pending proposal to declare it lost cannot affect it while it announces.
  * (M3) A request is repeated with the same origin until it has an effect or is refused for good, and never after that.
@@ -21,9 +21,9 @@
  * arrive.
  * (M5) The same holds for a stale MUX. It also announces again when its lease is over and not lost, because it may be
  * the only MUX left (L2).
- * (M6) A process that cannot join stands in for the one before it, if that is still a member.
- * (M7) A restore may bring back the membership of an earlier process. That is no successor, so the MUX joins again.
- * It may also give the present membership another incarnation.
+ * (M6) A process that cannot join announces in place of the MUX's previous process, if that is still a member.
+ * (M7) A restore from a backup may bring back the membership of an earlier process. That does not replace this process,
+ * which joins again. A restore may also give the current membership another incarnation.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { MuxPeerItem } from "../../lib/dataplane/mux-items.js";
@@ -64,7 +64,7 @@ export interface MembershipFacts extends Standing {
   readonly caughtUp: boolean;
   /** Member with this MUX's name in the projection in force, or null. */
   readonly self: MuxPeerItem | null;
-  /** True if that member has the address of this MUX, and the view is the newest that this process can get. */
+  /** True if `self` has the address of this MUX, and the view is the newest that this process can get (M6). */
   readonly isSuccessor: boolean;
   readonly lease: LeaseState;
   /** True while hosts are filling the stick table. Until then a sticky client could get another backend. */
@@ -85,7 +85,7 @@ export class Membership {
   readonly #nextOrigin: () => Origin;
   #stopping = false;
   #isAnnouncing = false;
-  /** True if this process or the one before it has been a member, and was not drained when it last was. */
+  /** True if this process or its predecessor has been a member, and was not drained at the end of that membership. */
   #mayStandIn = false;
   /** Log index of the latest join of this process. */
   #joinedIndex = 0;
@@ -100,7 +100,7 @@ export class Membership {
     return this.#isAnnouncing;
   }
 
-  /** True if only its peers keep this MUX from announcing. It keeps the VIPs that they cannot announce (M1). */
+  /** True if this MUX would announce but for its peers. It keeps the VIPs that they cannot announce (M1). */
   get standsBy(): boolean {
     return this.#mayStandIn && !this.#stopping && this.state.kind !== "replaced";
   }
@@ -145,7 +145,7 @@ export class Membership {
       this.state = { ...state, askAtMs: Math.min(state.askAtMs, nowMs) };
   }
 
-  /** True if a MUX on its way out of the pool and back must announce (M1). */
+  /** True if a MUX that is leaving or joining the pool must announce, because no peer serves the VIPs (M1). */
   #standsIn({ cover }: MembershipFacts): boolean {
     const { kind } = this.state;
     if (this.#stopping || !this.#mayStandIn || kind === "replaced" || kind === "stale") return false;

@@ -37,7 +37,7 @@ type Stream = ReplicaStream<ToManager>;
 
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.MuxService, "follow", ananta.v1);
 
-/** Interval in ms of counters and of reports on good hosts. To idle Managers they go with every third renewal. */
+/** Interval in ms of counters and of reports on good hosts. While the Managers are idle: every third renewal. */
 const REPORT_MS = 1_000;
 const IDLE_REPORT_MS = 3 * IDLE_TICKER_MS;
 /** Time in ms after the start from which the view on disk is used, if no Manager has answered. */
@@ -79,17 +79,17 @@ export interface ManagerClientOptions extends CounterSources {
   readonly bootId: string;
   /** `stage` prepares a large view while it arrives, see `MuxTables`. */
   readonly tables: Tables<MuxItem, MuxChange> & { stage(items: readonly MuxItem[]): void };
-  /** `StickTable.isFilled`. */
+  /** True once the hosts have filled the stick table, or the wait is over. See `StickTable.isFilled`. */
   readonly hasStickyClients?: (nowMs: number, joinedIndex: number) => boolean;
   /** Sizes of the tables. */
   readonly capacity: { readonly rules: number; readonly snatRanges: number };
   readonly watched: WatchedItems;
   readonly overload: () => Load;
   readonly hosts: ConstructorParameters<typeof HostsReporter>[1];
-  /** Reports this MUX's progress to the other MUXes, and returns what follows from theirs. */
+  /** Reports this MUX's status to its peers. Returns whether it is stale, and whether peers serve the VIPs. */
   readonly reportToPeers: (own: OwnStatus, nowMs: number) => Standing;
   readonly explain: (flow: ananta.v1.FiveTuple) => FlowAnswer;
-  /** Answers a question about captures. */
+  /** Handles a Manager's request about packet captures. */
   readonly capture: (question: ananta.v1.CaptureQuestion) => ananta.v1.CaptureAnswer.$Properties;
   readonly resetFlows: (reset: ananta.v1.FlowReset) => ananta.v1.FlowResetDone.$Properties;
 }
@@ -122,7 +122,7 @@ export class MuxManagerClient {
   #lastAckMs = Number.NEGATIVE_INFINITY;
   /** Time in ms of the next renewal while the Managers are idle. */
   #idleAckMs = 0;
-  /** True if the last heartbeat of the active replica has announced a pause. */
+  /** True if the active replica's last heartbeat announced a longer interval (`pauseMs`). */
   #areManagersIdle = false;
   #kept: KeptView | null = null;
   /** Position of the view from the disk while it is in force, or null. */
@@ -210,7 +210,7 @@ export class MuxManagerClient {
     await this.#kept?.close(hasView && this.#watched.peerNamed(this.#options.config.name) === null);
   }
 
-  /** True while this MUX is a member with a lease, and has nothing to wait for. */
+  /** True while this MUX is a member with a lease, and no change of its membership is under way. */
   get isSettled(): boolean {
     const { kind } = this.#membership.state;
     const isLeased = this.#lease.state(this.#options.env.clock.nowMs()) === "held";
@@ -278,7 +278,7 @@ export class MuxManagerClient {
     this.#stepNow();
   }
 
-  /** Reads the view on disk as soon as no replica is about to send one that is as new. */
+  /** Falls back to the view on disk, unless a replica is about to send one that is at least as new. */
   #scheduleStoredView(kept: KeptView): void {
     this.#storedView = this.#options.env.clock.setTimer(STORED_VIEW_MS, () => {
       if (this.#follower.inForcePosition.index > 0) return;
@@ -437,7 +437,7 @@ export class MuxManagerClient {
   }
 
   #changed(before: MembershipState["kind"], state: MembershipState): void {
-    this.#counters.repeatNetworks(); // the Managers ignore those of a process that has not joined
+    this.#counters.repeatNetworks(); // the Managers ignore the networks of a process that has not joined
     const fields = { from: before, to: state.kind, index: this.#follower.inForcePosition.index };
     if (state.kind === "replaced") {
       this.#log.error("another process has taken over this MUX's name: announcing nothing more", {

@@ -1,6 +1,6 @@
 /**
- * Reports overload of this MUX to the Managers over the active stream: in every interval of fairness while it lasts,
- * and once when it ends. Without reports the Managers assume that there is no overload.
+ * Reports overload of this MUX to the Managers over the active stream: every `FAIRNESS_INTERVAL_MS` while it lasts, and
+ * once when it ends. Without reports the Managers assume that there is no overload.
  */
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Clock } from "../../lib/runtime/env.js";

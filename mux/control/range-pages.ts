@@ -10,7 +10,7 @@ const PAGE_RANGES = 256;
 const OWNER_BYTES = 4;
 
 export class RangePages {
-  /** Only pages with an owner, or with a change that was not taken. */
+  /** Pages by number. Only pages that have an owner, or a change that `takeChanged` has not yielded yet. */
   readonly #pages = new Map<number, DataView>();
   readonly #changed = new Set<number>();
 
@@ -27,7 +27,7 @@ export class RangePages {
   *takeChanged(): Iterable<readonly [number, Uint8Array | null]> {
     for (const number of this.#changed) {
       this.#changed.delete(number);
-      const bytes = new Uint8Array(this.#pages.get(number)!.buffer); // `set` has made it
+      const bytes = new Uint8Array(this.#pages.get(number)!.buffer); // `set` has created the page
       const isEmpty = bytes.every((byte) => byte === 0);
       if (isEmpty) this.#pages.delete(number);
       yield [number, isEmpty ? null : bytes.slice()];

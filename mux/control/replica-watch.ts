@@ -1,8 +1,8 @@
 /**
- * [pure] Decides which of the connected replicas serves the MUX best. This is the leader: grants wait for the MUX's
- * acknowledgement, and the way over a follower is longer. A replica that is cut off from the others serves it worst,
- * although it sends heartbeats. The decision uses what replicas report about themselves: their applied index, and when
- * they last knew of a working quorum.
+ * [pure] Decides which of the connected replicas the MUX should follow. The best is the leader: grants wait for the
+ * MUX's acknowledgement, and the path through a follower is longer. The worst is a replica that is cut off from the
+ * others, although it sends heartbeats. The decision uses what replicas report about themselves: their applied index,
+ * and when they last saw a working quorum.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 

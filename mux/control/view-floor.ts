@@ -1,15 +1,15 @@
 /**
- * [pure] Keeps a MUX that starts from taking a view that is older than the one on its disk. A replica without a
- * majority may be hours behind, and after a power cut each lacks the newest entries until there is a leader.
+ * [pure] Keeps a starting MUX from accepting a view that is older than the one on its disk. A replica without a quorum
+ * may be hours behind, and after a power cut all replicas lack the newest entries until a leader is elected.
  */
 import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
 
 /**
- * Time in ms for which a majority must work before its older view counts. The MUX has found the leader by then, so the
- * site was made again under the same id.
+ * Time in ms for which a quorum must work before an older view is accepted. The MUX has found the leader by then, so
+ * the older view means that the site was recreated with the same cluster id.
  */
 const TRUST_AFTER_MS = 5_000;
-/** Age in ms up to which a replica's proof of a majority is current. */
+/** Maximum `quorumAgeMs` of a heartbeat that still proves a working quorum. */
 const QUORUM_AGE_MAX_MS = 1_000;
 
 export class ViewFloor {
@@ -33,7 +33,7 @@ export class ViewFloor {
     if (nowMs - (this.#quorumSinceMs ?? nowMs) >= TRUST_AFTER_MS) this.#position = null;
   }
 
-  /** Returns true if the view may be put in force. All later ones then may. */
+  /** Returns true if the view may be put in force. After the first such view, all views are admitted. */
   admit(view: Position): boolean {
     if (this.#position !== null && comparePositions(view, this.#position) < 0) this.#hasRefused = true;
     else this.#position = null;

@@ -44,7 +44,7 @@ export class WatchedItems {
     }
   }
 
-  /** The VIPs that this MUX may announce. It is the same list until a VIP or a rule changes. */
+  /** Returns the VIPs that this MUX may announce. Returns the same array until a VIP or a rule changes. */
   announcedVips(): readonly IpAddress[] {
     return (this.#announced ??= [...this.vips()]
       .filter(

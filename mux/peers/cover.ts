@@ -1,17 +1,18 @@
 /**
- * [pure] Decides whether the other MUXes serve the VIPs, so that this one may withdraw its routes. Slow Managers let
- * the leases of all MUXes end at the same moment, when each still has a status in which the others hold theirs.
+ * [pure] Decides whether the other MUXes serve the VIPs, so that this one may withdraw its routes. If the Managers are
+ * slow, all leases expire at once, while each MUX still believes that its peers hold theirs. Each MUX therefore numbers
+ * its *lapses* (expiries of its lease), and a peer *relieves* it by echoing the number:
  *
  *     A   lease ends: lapse 4 --"lapse 4"-->                                          withdraws
  *     B                                      --"leased, announcing, I know lapse 4"-->
  *
  * (V1) A peer relieves this MUX only with a status that it sent after it had learned of the current lapse. Its own
  * lease therefore ends later, and MUXes cannot relieve each other in a circle, however late messages are.
- * (V2) A peer that has this MUX no longer in its pool relieves it without a lease: hosts may refuse former members.
+ * (V2) A peer that no longer has this MUX in its pool relieves it even without a lease: hosts may refuse ex-members.
  */
 import { isAhead, type PeerStatus, type Progress } from "./staleness.js";
 
-/** `lapse` and `knownLapse` of a build that does not count lapses. It withdraws without asking. */
+/** `lapse` and `knownLapse` sent by an older build that does not count lapses, and withdraws without being relieved. */
 export const NO_LAPSE = 0;
 /** `knownLapse` in a message to a former member. */
 export const NOT_A_MEMBER = 255;
@@ -26,7 +27,7 @@ export const nextLapse = (lapse: number): number => (lapse % (NOT_A_MEMBER - 1))
  */
 export type Cover = "relieved" | "covered" | "alone";
 
-/** `statuses` are the current ones of the other members. `lapse` is the latest one of this MUX. */
+/** `statuses` are the unexpired statuses of the other members. `lapse` is the number of this MUX's latest lapse. */
 export function coverOf(statuses: readonly PeerStatus[], lapse: number): Cover {
   const announcing = statuses.filter(({ isAnnouncing }) => isAnnouncing);
   if (announcing.some((status) => relieves(status, lapse))) return "relieved";
@@ -34,8 +35,8 @@ export function coverOf(statuses: readonly PeerStatus[], lapse: number): Cover {
 }
 
 /**
- * Cover of a process that has not joined yet, and has the view of `own`. It may serve beside peers that have no Manager
- * either, and know no more.
+ * Returns the cover of a process that has not joined yet, and whose view is at `own`. It may announce unless an
+ * announcing peer holds a lease or has a newer view.
  */
 export const coverOfSuccessor = (statuses: readonly PeerStatus[], own: Progress): Cover =>
   statuses.some((status) => status.isAnnouncing && (status.isLeased || isAhead(status, own))) ? "relieved" : "alone";

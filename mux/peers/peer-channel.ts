@@ -10,8 +10,8 @@
  * peers relay are not signed: they can do no more than a client's own packet, and are not relayed again (P1 of the
  * pipeline).
  *
- * One thing is taken from a message with a wrong signature. A process that has not joined yet may have missed a new
- * key. It does not stand in while a peer's address claims to serve: hosts would refuse its packets.
+ * A message with a wrong signature still has one effect, because a process that has not joined yet may have missed a
+ * new key. That process does not announce while a peer's address claims to serve: hosts would refuse its packets.
  */
 import type { Ipv4 } from "../../lib/core/brands.js";
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
@@ -50,11 +50,11 @@ const CHECKS_PER_SECOND = 1_000;
 
 /** Status of this MUX. */
 export interface OwnStatus extends Progress {
-  /** Boot id of this process. Its place in the pool counts only if it belongs to the same process start. */
+  /** Boot id of this process. The MUX's entry in the pool belongs to this process only if it has the same boot id. */
   readonly bootId: string;
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
-  /** See `peer-message.ts`. A change makes a new list. */
+  /** `vipBit`s of the VIPs that this MUX cannot serve. Compared by identity, so a change must create a new array. */
   readonly unserved?: readonly number[];
 }
 
@@ -63,18 +63,18 @@ export interface HeardPeer {
   readonly name: string;
   readonly isAnnouncing: boolean;
   readonly unserved: readonly number[];
-  /** True if it no longer has this MUX in its pool, and so has taken over its VIPs. */
+  /** True if the peer no longer has this MUX in its pool, and so has taken over this MUX's VIPs. */
   readonly hasReplaced: boolean;
 }
 
-/** Index of this MUX among the others. */
+/** State of this MUX relative to its peers. */
 export interface Standing {
-  /** True if it lags behind the pool, and must not announce (staleness.ts). */
+  /** True if this MUX lags behind its peers, and must not announce (staleness.ts). */
   readonly isStale: boolean;
   readonly cover: Cover;
 }
 
-/** The pool, as the tables have it. */
+/** The pool of MUXes, as the tables in force have it. */
 export interface Pool {
   readonly muxKey: () => Uint8Array | null;
   /** Incremented with every change of `members`. */
@@ -116,14 +116,14 @@ export class PeerChannel {
   #former: readonly Peer[] = [];
   #self: Peer | null = null;
   /**
-   * Latest membership of this process, or before its first one that of the process before it. Only a member sends, but
-   * the others must learn who announces.
+   * The pool entry for which this process accepts messages: its latest membership, or before its first join that of the
+   * previous process. Only members send, but a non-member must also learn which peers announce.
    */
   #addressee: Peer | null = null;
-  /** Time in ms from which silence of the peers means something: they first have to learn of this process. */
+  /** Time in ms from which silent peers mean that this MUX is alone. Peers must first learn of this process. */
   #listensFromMs = Number.POSITIVE_INFINITY;
   #listener: string | null = null;
-  /** Time in ms at which a peer's address last claimed to serve, with another key. */
+  /** Time in ms of the last wrongly signed message from a peer's address that claimed to serve. */
   #otherKeyAtMs = Number.NEGATIVE_INFINITY;
   #lapse = nextLapse(NO_LAPSE);
   #generation = -1;
@@ -132,8 +132,8 @@ export class PeerChannel {
   #key: Uint8Array | null = null;
   #sequence = 0;
   #reportAtMs = 0;
-  /** Time in ms before which no messages are sent: peers must first learn the new incarnation. */
   #incarnation = 0;
+  /** Time in ms before which no messages are sent: peers must first learn the new incarnation. */
   #quietUntilMs = 0;
   #sent = 0;
   #received = 0;
@@ -176,7 +176,7 @@ export class PeerChannel {
     return this.#staleness.step({ own, holdsLease: own.isLeased, poolSize }, nowMs);
   }
 
-  /** Counts this much of the past time against no peer, because this process has not run in it. */
+  /** Excludes a stall of this process of `ms` from the timeouts of all peers. */
   skip(ms: number): void {
     this.#staleness.skip(ms);
   }
@@ -255,7 +255,7 @@ export class PeerChannel {
     const isOvertaken = newest?.incarnation === incarnation && newest.sequence > sequence;
     if (isOvertaken) return NO_FAULT;
     this.#newest.set(from, { incarnation, sequence });
-    if (lapse !== (this.#staleness.statusOf(from, nowMs)?.lapse ?? lapse)) this.#reportAtMs = nowMs; // the peer waits
+    if (lapse !== (this.#staleness.statusOf(from, nowMs)?.lapse ?? lapse)) this.#reportAtMs = nowMs; // echo it at once
     const status = { isLeased, isAnnouncing, lapse, knownLapse, clusterEpoch, index, unserved, heardAtMs: nowMs };
     this.#staleness.received(from, status, this.#own ?? NOTHING);
     return NO_FAULT;
@@ -285,7 +285,7 @@ export class PeerChannel {
     });
   }
 
-  /** Number of other MUXes, with former members, which may only be cut off. */
+  /** Number of other MUXes, including former members, which may still be running but cut off. */
   get knownCount(): number {
     return this.#peers.length + this.#former.length;
   }
@@ -312,7 +312,7 @@ export class PeerChannel {
     };
     const before = this.#peers;
     const self = this.#pool.self();
-    // This process sends nothing before its own join, or after another process has taken its index. Signed with the
+    // This process sends nothing before its own join, or after another process has replaced it. Signed with the
     // other process's incarnation, its messages would make that process's messages look stale or replayed.
     this.#self = self === null || self.bootId !== bootId ? null : peerOf(self);
     const hasJoined = this.#addressee?.item.bootId === bootId;

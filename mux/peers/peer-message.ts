@@ -4,12 +4,12 @@
  *
  *     0   4  "APS1"
  *     4   1  1: the lease is held, else 0
- *     5   1  1: it announces VIPs, else 0
+ *     5   1  1: the sender announces VIPs, else 0
  *     6   1  number of the sender's latest lapse of its lease (cover.ts)
  *     7   1  number of the receiver's latest lapse, as far as the sender knows
- *     8   4  id of the sender
- *    64 512  only if the sender cannot serve some VIPs: a bit for each, see `vipBit`. Older builds drop such a message,
- *            and so take over the sender's VIPs
+ *     8  56  ids of sender and receiver, incarnation, sequence, log position, receiver's mark: see `writePeerMessage`
+ *    64 512  only if the sender cannot serve some VIPs: a bitmap, see `vipBit`. Older builds drop these longer
+ *            messages, and so take over the sender's VIPs. The last 16 bytes of every message are its signature
  *
  * Invariants
  * (C1) The key is derived from the master key that only MUXes and Managers have. It differs from every host's key
@@ -27,7 +27,7 @@ const BODY_BYTES = 64;
 export const PEER_MESSAGE_BYTES = BODY_BYTES + SIP_TAG_BYTES;
 const UNSERVED_BYTES = 512;
 export const LONG_PEER_MESSAGE_BYTES = PEER_MESSAGE_BYTES + UNSERVED_BYTES;
-/** VIPs with the same bit move together. */
+/** Returns a VIP's index in the bitmap of unserved VIPs. VIPs that share a bit fail over together. */
 export const vipBit = (vipId: number): number => vipId % (UNSERVED_BYTES * 8);
 const MAGIC = 0x41505331; // "APS1"
 const MARK_AT = 48;
@@ -35,7 +35,7 @@ const MARK_AT = 48;
 interface PeerMessage {
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
-  /** Bits of the VIPs that the sender cannot serve. */
+  /** `vipBit`s of the VIPs that the sender cannot serve. */
   readonly unserved?: readonly number[];
   readonly lapse: number;
   readonly knownLapse: number;
@@ -62,7 +62,7 @@ export function processMark(bootId: string): Uint8Array {
   return mark;
 }
 
-/** Fills `bytes`, which must be long if VIPs are unserved. `mark` is the mark of the receiver's process. */
+/** Fills `bytes`, which needs `LONG_PEER_MESSAGE_BYTES` if VIPs are unserved. `mark`: the receiver's `processMark`. */
 export function writePeerMessage(bytes: Uint8Array, message: PeerMessage, mark: Uint8Array, key: Uint8Array): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, PEER_MESSAGE_BYTES);
   view.setUint32(0, MAGIC);
@@ -85,7 +85,7 @@ export function writePeerMessage(bytes: Uint8Array, message: PeerMessage, mark: 
 
 const tag = new Uint8Array(SIP_TAG_BYTES);
 
-/** Returns null if the bytes are no message or not signed with this key. Nothing in such bytes may be used. */
+/** Returns null if the bytes are malformed or not signed with this key. */
 export function readPeerMessage(bytes: Uint8Array, key: Uint8Array): PeerMessage | null {
   if (bytes.length !== PEER_MESSAGE_BYTES && bytes.length !== LONG_PEER_MESSAGE_BYTES) return null;
   const tagAt = bytes.length - SIP_TAG_BYTES;
@@ -111,7 +111,7 @@ export function readPeerMessage(bytes: Uint8Array, key: Uint8Array): PeerMessage
   };
 }
 
-/** True if the bytes say that their sender has a lease and announces. Anybody may have written that. */
+/** True if the message says that its sender has a lease and announces. The signature is not checked. */
 export const claimsToServe = (bytes: Uint8Array): boolean => bytes[4] === 1 && bytes[5] === 1;
 
 /** True if the message is for the process with this mark (C2). */

@@ -12,8 +12,7 @@
  * time, is not stale.
  * (S2) This MUX withdraws only if it lags behind at least half of the MUXes that should announce. Therefore at least
  * half of them stay: those ahead of the withdrawing MUX with the newest state.
- * (S3) One peer's status is not enough against the Managers': while this MUX holds its lease, it must lag behind two
- * peers.
+ * (S3) One peer does not outweigh the Managers: while this MUX holds its lease, it must lag behind two peers.
  * (S4) It announces again when it has caught up with those peers, or when they are no longer half of the pool.
  */
 
@@ -30,9 +29,9 @@ export const isAhead = (a: Progress, b: Progress): boolean =>
 export interface PeerStatus extends Progress {
   readonly isLeased: boolean;
   readonly isAnnouncing: boolean;
-  /** See `peer-message.ts`. */
+  /** `vipBit`s of the VIPs that the peer cannot serve. */
   readonly unserved?: readonly number[];
-  /** See `cover.ts`. */
+  /** Numbers of the peer's latest lease expiry, and of this MUX's as far as the peer knows (`cover.ts`). */
   readonly lapse: number;
   readonly knownLapse: number;
   readonly heardAtMs: number;
@@ -75,7 +74,7 @@ export class Staleness {
     this.#compare(this.#seen.get(muxId)!, own);
   }
 
-  /** Leaves out a time in which this MUX has not listened. */
+  /** Excludes a stall of this process of `ms` from the ages of all statuses. */
   skip(ms: number): void {
     for (const seen of this.#seen.values()) {
       seen.status = { ...seen.status, heardAtMs: seen.status.heardAtMs + ms };

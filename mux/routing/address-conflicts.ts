@@ -1,11 +1,11 @@
 /**
- * Finds VIPs for which another machine of the local network answers, too. The MUX only reports them: if it gave way,
- * any machine could switch a VIP off.
+ * Detects VIPs for which another device on the local network answers ARP or neighbour discovery, too. The MUX only
+ * reports a conflict: if it stopped answering, any device could switch a VIP off.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 
-/** Time in ms until a new or disputed VIP is asked for. It is longer than two MUXes answer during a hand-over. */
+/** Delay in ms before a new or conflicting VIP is probed. It exceeds the overlap of two MUXes in a hand-over. */
 const SOON_MS = 3_000;
 const ROUND_MS = 60_000;
 /** Maximum number of VIPs in a round. Each costs two broadcasts. */
@@ -16,21 +16,21 @@ const DOUBTS_MAX = 64;
 export interface AddressConflictsOptions {
   readonly clock: Clock;
   readonly log: Log;
-  /** Resolves with those of the addresses that other machines answer for, and their hardware addresses. */
+  /** Probes the addresses. Resolves with those that other devices answer for, and their MAC addresses. */
   readonly othersWith: (addresses: readonly IpAddress[]) => Promise<ReadonlyMap<IpAddress, string>>;
-  /** Gets VIPs that another machine no longer answers for. Neighbours may still remember that machine. */
+  /** Called with VIPs whose conflict has ended. Neighbours may still have the other device's MAC address cached. */
   readonly ended: (vips: readonly IpAddress[]) => void;
 }
 
 export class AddressConflicts {
   readonly #options: AddressConflictsOptions;
-  /** The VIPs of this MUX, in the order in which they are asked for. */
+  /** The VIPs of this MUX, in the order in which they are probed. */
   #queue: readonly IpAddress[] = [];
-  /** VIPs that were never asked for, the newest first. */
+  /** VIPs that have not been probed yet, the newest first. */
   #unasked: readonly IpAddress[] = [];
-  /** Answers in the last round. */
+  /** VIPs for which another device answered in the last round, with its MAC address. */
   #suspected: ReadonlyMap<IpAddress, string> = new Map();
-  /** Answers in both of the last two rounds. */
+  /** VIPs for which the same device answered in both of the last two rounds. */
   #confirmed: ReadonlyMap<IpAddress, string> = new Map();
   #next: { readonly timer: Timer; readonly atMs: number } | null = null;
 
@@ -44,7 +44,7 @@ export class AddressConflicts {
       .map(([vip, mac]) => `the device ${mac} answers for the VIP ${vip}, too; give one of them another address`);
   }
 
-  /** VIPs that are not known to be this site's alone, with the other machine; "": it is not certain yet. */
+  /** VIPs that are unprobed or in conflict, with the other device's MAC address; "": no conflict is confirmed yet. */
   get doubts(): Readonly<Record<string, string>> {
     const vips = [...this.#suspected.keys(), ...this.#unasked.slice(0, DOUBTS_MAX)].slice(0, DOUBTS_MAX);
     return Object.fromEntries(vips.map((vip) => [vip, this.#confirmed.get(vip) ?? ""]));

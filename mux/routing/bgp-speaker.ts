@@ -30,7 +30,7 @@ function sideOf({ address: router, interface: name }: BgpRouterConfig, io: Inter
   const all = view
     .addressesAt(view.linkNamed(name)?.index ?? 0)
     .filter(({ isGlobal, isUsable }) => isGlobal && isUsable);
-  // The kernel's addresses parse.
+  // Addresses from the kernel always parse.
   const near = all.filter(({ address, prefixLength }) =>
     prefixContains(parsePrefix(`${address}/${prefixLength}`)!, router),
   );
@@ -110,7 +110,7 @@ function endTowards(router: IpAddress, io: Side): { readonly own: IpAddress; rea
   return own === undefined ? null : { own: own.address, scope: own.link };
 }
 
-/** Tells the sessions when their routers can be reached again, and what BFD finds. */
+/** Notifies the sessions of changes in their routers' reachability and BFD state. */
 function watchRouters(
   sessions: readonly RouterSession[],
   io: Interface,

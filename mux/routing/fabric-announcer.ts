@@ -72,7 +72,7 @@ export class FabricAnnouncer implements RouteAnnouncer {
     if (this.#announced.length > 0) this.#sendNow();
   }
 
-  /** Does nothing: the embedded router moves flows at once. */
+  /** Withdraws at once, without a grace period: the embedded router moves flows immediately. */
   drain(): void {
     this.withdraw();
   }

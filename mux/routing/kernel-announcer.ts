@@ -101,7 +101,7 @@ export class KernelAnnouncer implements RouteAnnouncer {
     this.#present = null;
   }
 
-  /** Adds and removes routes until the kernel has the wanted ones. Changes during a call follow in the next one. */
+  /** Adds and removes routes until the kernel has the wanted ones. Only one `change` runs at a time. */
   #follow(): void {
     const present = this.#present;
     if (present === null || this.#isChanging) return;

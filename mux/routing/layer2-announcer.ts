@@ -1,14 +1,14 @@
 /**
  * For networks without a BGP router: one MUX answers ARP and neighbour discovery for each VIP. The MUXes that hold a
- * lease of the Managers and hear from each other divide the VIPs among themselves by a hash (vip-owners.ts).
+ * lease of the Managers and exchange status messages divide the VIPs among themselves by a hash (vip-owners.ts).
  *
  *     mux-1   answers for A, B      killed
- *     mux-2   answers for C, D      hears nothing for 1.25 s, takes over A, and tells all machines of the network
+ *     mux-2   answers for C, D      gets no message from mux-1 for 1.25 s, takes over A, and sends gratuitous ARP
  *     mux-3   answers for E, F      likewise B
  *
  * All MUXes forward packets to any VIP, and select the same DIPs. So it does no harm if two of them answer for a VIP
- * for a moment, and open connections go on. But a machine may then remember the MUX that is not the owner, and would
- * lose the VIP with it. Each MUX therefore tells the network all its VIPs whenever another MUX comes or goes.
+ * for a moment, and open connections go on. But a neighbour may then cache the MUX that is not the owner, and would
+ * lose the VIP if that MUX died. Each MUX therefore announces all its VIPs whenever another MUX joins or leaves.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -21,11 +21,11 @@ import { type Candidate, type Layer2Vip, ownersOf } from "./vip-owners.js";
 
 /** Silence in ms after which the others take over a MUX's VIPs: two of its messages are missing (peer-channel.ts). */
 export const SILENCE_MS = 1_250;
-/** Time in ms from a MUX's last message until a stall can begin, with the pause between two turns of its work. */
+/** Maximum time in ms from a MUX's last peer message to the start of a stall: message interval plus tick interval. */
 const MESSAGE_MS = 700;
-/** Time in ms in which a MUX that has just started hears from all others. It answers for no VIP before. */
+/** Time in ms in which a starting MUX receives the status of all peers. Until then it answers for no VIP. */
 const LISTEN_MS = 600;
-/** Delay in ms before VIPs move because a MUX cannot serve them. If a member has died, all MUXes say so by then. */
+/** Delay in ms before unserved VIPs move. If the cause is a dead backend, all MUXes report it by then. */
 const SETTLE_MS = 600;
 const RETRY_MS = 1_000;
 
@@ -45,20 +45,20 @@ export interface Layer2AnnouncerOptions {
   readonly clock: Clock;
   readonly log: Log;
   readonly name: string;
-  /** Throws if the system refuses. */
+  /** Opens the ARP and neighbour discovery responder of an interface. Throws on a system error. */
   readonly openResponder: (interfaceName: string) => NeighbourResponder;
   readonly moved: (move: Move) => void;
 }
 
-/** All that the owners follow from. */
+/** The inputs from which the owner of each VIP is computed. */
 export interface Layer2Facts {
-  /** The same list while nothing changes. */
+  /** Compared by identity: must be the same array while nothing changes. */
   readonly vips: readonly Layer2Vip[];
-  /** The other MUXes that were heard within `SILENCE_MS`. */
+  /** The other MUXes whose status arrived within `SILENCE_MS`. */
   readonly peers: readonly HeardPeer[];
-  /** Bits of the VIPs that this MUX cannot serve. */
+  /** `vipBit`s of the VIPs that this MUX cannot serve. */
   readonly unserved: readonly number[];
-  /** VIPs that it does not answer for even as their owner (unserved-vips.ts). */
+  /** VIPs that this MUX does not answer for even as their owner (unserved-vips.ts). */
   readonly mute: readonly IpAddress[];
 }
 
@@ -70,19 +70,19 @@ const membersOf = ({ peers }: Layer2Facts): readonly string[] =>
   peers.flatMap(({ name, isAnnouncing, hasReplaced }) => (isAnnouncing ? `${name} ${hasReplaced}` : [])).sort();
 
 export class Layer2Announcer {
-  /** In the order in which they came. */
+  /** The VIPs that this MUX answers for, in the order of acquisition. */
   readonly held = new Map<IpAddress, HeldAddress>();
   /** Reasons why neighbours cannot be answered, by interface. */
   readonly refusals = new Map<string, string>();
   readonly #options: Layer2AnnouncerOptions;
   readonly #interfaces = new Map<string, Layer2Interface>();
-  /** Why owned VIPs have come that are not held yet. */
+  /** For VIPs that this MUX owns but does not hold yet, the reason why it became their owner. */
   #reasons = new Map<IpAddress, string>();
-  /** Null: this MUX does not announce, or still listens. */
+  /** The latest assignment of VIPs to MUXes. Null: this MUX does not announce, or is still within `LISTEN_MS`. */
   #division: Division | null = null;
-  /** Time in ms at which the VIPs are divided, even if no MUX or VIP comes or goes. */
+  /** Time in ms at which the owners are next computed, even if MUXes and VIPs stay the same. */
   #dueMs = Infinity;
-  /** True from a stall of this process until the next division. */
+  /** True from a stall of this process until the owners are next computed. */
   #wasLate = false;
 
   constructor(options: Layer2AnnouncerOptions) {
@@ -100,7 +100,7 @@ export class Layer2Announcer {
     return [...this.#interfaces.values()].flatMap(({ conflicts }) => conflicts.warnings);
   }
 
-  /** Call it with every tick. */
+  /** Updates the VIPs that this MUX answers for. Call it with every tick. */
   announce(facts: Layer2Facts): void {
     const nowMs = this.#options.clock.nowMs();
     const before = this.#division;
@@ -121,7 +121,7 @@ export class Layer2Announcer {
     for (const each of this.#interfaces.values()) each.tick();
   }
 
-  /** Says that this process has not run for a while. The other MUXes may have taken its VIPs meanwhile. */
+  /** Handles a stall of this process, during which the other MUXes may have taken over its VIPs. */
   wasLate(lateMs: number): void {
     if (lateMs < SILENCE_MS - MESSAGE_MS || !this.#division?.peers.length) return;
     this.#wasLate = true;
@@ -182,7 +182,7 @@ export class Layer2Announcer {
     }
     const kept = [...this.held.values()];
     this.#noteMoves();
-    // A MUX that was not heard may have claimed these addresses at their provider.
+    // While a peer was out of contact, its `onMove` may have claimed these addresses at the hosting provider.
     const back = facts.peers.find((peer) => before?.peers.every((known) => known.name !== peer.name));
     if (back === undefined && !wasLate) return;
     const reason = back === undefined ? `it stays after a stall of ${name}` : `it stays, now that ${back.name} answers`;
@@ -251,7 +251,7 @@ export class Layer2Announcer {
   }
 }
 
-/** Says why a VIP comes to the MUX `own`. */
+/** Returns the reason why a VIP moves to the MUX named `own`, for logs and `onMove`. */
 function reasonFor(
   { address, bit, muxes }: Layer2Vip,
   own: string,

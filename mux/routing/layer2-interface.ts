@@ -1,11 +1,11 @@
 /**
- * Answers neighbours at one interface, for the VIPs that this MUX owns there.
+ * Answers ARP and neighbour discovery on one interface, for the VIPs that this MUX owns there.
  *
  * (A1) A MUX that owns a VIP and cannot serve it may be cut off from one that can. It probes the network for the VIP,
- *      and is silent while another machine answers. Only a MUX that can serve answers probes, so two never give way to
- *      each other.
- * (A2) A MUX that answers a probe also tells all machines. A MUX therefore probes for each VIP that it gives up, which
- *      corrects the neighbours even if the other MUX has never heard of it.
+ *      and stops answering while another device answers. Only a MUX that can serve answers probes, so two MUXes never
+ *      both stop.
+ * (A2) A MUX that answers a probe also announces the VIP. A MUX therefore probes for each VIP that it gives up, which
+ *      corrects the neighbours' caches even if the new owner has never received this MUX's status.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
@@ -14,16 +14,16 @@ import { AddressConflicts } from "./address-conflicts.js";
 /** Time in ms for which a MUX still answers for a VIP that another one takes over. */
 const OVERLAP_MS = 2_000;
 /**
- * Times in ms after taking over a VIP at which all machines are told. A message can be lost, and a MUX beyond a divided
- * switch answers until it is mute (unserved-vips.ts).
+ * Times in ms after taking over a VIP at which it is announced (gratuitous ARP). An announcement can be lost, and a MUX
+ * on the other side of a partition keeps answering until it is mute (unserved-vips.ts).
  */
 const TELL_AT_MS = [0, 250, 1_000, 2_000, 4_000, 7_000] as const;
-/** Pause in ms between rounds of probes (A1), and after `CALM_ROUNDS` without an answer, when the members are dead. */
+/** Pause in ms between rounds of probes (A1). After `CALM_ROUNDS` without a reply, the backends are likely dead. */
 const PAUSE_MS = 300;
 const CALM_PAUSE_MS = 3_000;
 const CALM_ROUNDS = 10;
 const ROUND_VIPS_MAX = 256;
-/** Number of answered rounds in a row after which a MUX is silent. In IPv6 an announcement looks like one answer. */
+/** Consecutive answered rounds after which this MUX stops answering. In IPv6 an announcement looks like one answer. */
 const ANSWERS_MIN = 2;
 
 /** Answers neighbours for addresses, see lib/linux/network/address-responder.ts. */
@@ -36,18 +36,18 @@ export interface NeighbourResponder {
 
 /** The VIPs of an interface by their state at this MUX. */
 export interface Share {
-  /** It owns them, and can serve them. */
+  /** VIPs that this MUX owns and can serve. */
   readonly served: readonly IpAddress[];
-  /** It owns them, and cannot serve them. */
+  /** VIPs that this MUX owns and cannot serve. */
   readonly unserved: readonly IpAddress[];
-  /** Others own them. True: this MUX could serve it, and may answer until they do. */
+  /** VIPs that other MUXes own. True: this MUX could serve the VIP, and may keep answering during the hand-over. */
   readonly others: ReadonlyMap<IpAddress, boolean>;
 }
 
 interface Unserved {
   isAnswered: boolean;
   isTold: boolean;
-  /** Number of rounds in a row in which another machine has answered. */
+  /** Number of rounds in a row in which another device has answered a probe. */
   answers: number;
 }
 
@@ -59,7 +59,7 @@ export class Layer2Interface {
   readonly #responder: NeighbourResponder;
   readonly #changed: () => void;
   #served: ReadonlySet<IpAddress> = new Set();
-  /** In the order of their next probes. */
+  /** Owned VIPs that this MUX cannot serve, in the order of their next probes. */
   #unserved = new Map<IpAddress, Unserved>();
   /** VIPs that another MUX takes over, with the time in ms at which this one stops answering. */
   readonly #leaving = new Map<IpAddress, number>();
@@ -84,7 +84,7 @@ export class Layer2Interface {
     });
   }
 
-  /** `tellsAll`: the network is also told the VIPs that this MUX had before. */
+  /** Sets the VIPs that this MUX owns here. `tellsAll`: announce all of them, not only the new ones. */
   own({ served, unserved, others }: Share, tellsAll: boolean): void {
     const before = new Set(this.held);
     const nowMs = this.#clock.nowMs();
@@ -112,7 +112,7 @@ export class Layer2Interface {
     this.tick();
   }
 
-  /** Call it with every tick. */
+  /** Stops answering for VIPs whose `OVERLAP_MS` is over. Call it with every tick. */
   tick(): void {
     if (this.#leaving.size === 0) return;
     const left = [...this.#leaving].flatMap(([vip, untilMs]) => (this.#clock.nowMs() >= untilMs ? vip : []));
@@ -156,7 +156,7 @@ export class Layer2Interface {
     this.#nextRound = this.#unserved.size === 0 ? null : this.#clock.setTimer(delayMs, () => void this.#probe());
   }
 
-  /** (A1) */
+  /** Runs one round of probes for the unserved VIPs (A1). */
   async #probe(): Promise<void> {
     this.#nextRound = "running";
     const asked = [...this.#unserved.keys()].slice(0, ROUND_VIPS_MAX);

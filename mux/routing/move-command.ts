@@ -1,6 +1,6 @@
 /**
- * Runs the setting `onMove` when an address comes to this MUX or leaves it. An address has one run at a time, and only
- * its latest move waits. A run for an address that has come is repeated until it succeeds, or the address leaves.
+ * Runs the command `onMove` when this MUX acquires or releases an address. Per address, one command runs at a time, and
+ * only the latest move is queued. A failed "acquired" is retried until it succeeds, or the address is released.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
@@ -8,7 +8,7 @@ import type { RunCommand } from "../../lib/runtime/node/child-command.js";
 import type { MoveCommandConfig } from "../config.js";
 import type { Move } from "./layer2-announcer.js";
 
-/** A MUX may take over thousands of addresses at once. */
+/** Maximum number of concurrent commands. A MUX may take over thousands of addresses at once. */
 const RUNNING_MAX = 4;
 const RETRY = { minMs: 1_000, maxMs: 60_000 };
 const WARNINGS_MAX = 5;
@@ -23,7 +23,7 @@ export interface MoveCommandOptions extends MoveCommandConfig {
 export class MoveCommand {
   readonly #options: MoveCommandOptions;
   readonly #waiting = new Map<IpAddress, Move>();
-  /** Functions that end the runs. */
+  /** For each running command, the function that kills it. */
   readonly #running = new Map<IpAddress, () => void>();
   readonly #failed = new Map<IpAddress, { readonly reason: string; readonly pauseMs: number; readonly retry: Timer }>();
 

@@ -1,10 +1,10 @@
 /**
- * Announces each VIP of a MUX on real interfaces as its placement says. A fault of a further interface, or of the
- * routers of one pool, belongs to the VIPs concerned: the MUX stays ready.
+ * Announces each VIP of a MUX on real interfaces as its placement says. A fault of an additional interface, or of the
+ * routers of one address pool, is reported for the affected VIPs only: the MUX stays ready.
  *
  *     VIPs -> plan -+-> layer 2, at each interface -> onMove
  *                   +-> the announcer of `routes`: BGP, kernel routes, or static ones
- *                   '-> programs at further interfaces
+ *                   '-> eBPF programs on additional interfaces
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -18,7 +18,7 @@ import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-anno
 import { UnservedVips } from "./unserved-vips.js";
 import { type PlanSettings, planVips, type VipPlan } from "./vip-plan.js";
 
-/** The others notice at once that this MUX drains, and the network learns of their take-over within a second. */
+/** Drain time in ms on layer 2. Peers notice a drain at once, and announce their take-over within a second. */
 const LAYER2_DRAIN_MS = 1_000;
 const HELD_MAX = 1_024;
 
@@ -26,20 +26,20 @@ const HELD_MAX = 1_024;
 export interface NetworkHooks {
   readonly selfTest: SelfTest;
   readonly watched: Pick<WatchedItems, "vips" | "rules" | "natVips">;
-  /** The other MUXes that were heard within `SILENCE_MS`. */
+  /** The other MUXes whose status arrived within `SILENCE_MS`. */
   readonly peers: () => readonly HeardPeer[];
   /** Number of other MUXes that may be running. */
   readonly peerCount: () => number;
   readonly cutOff: () => CutOff;
-  /** False while the MUX only stands in for its former process. The site may have gone on without it. */
+  /** False while the MUX announces only in place of its previous process. Its view may then be outdated. */
   readonly hasJoined: () => boolean;
   readonly io: {
     take(vips: readonly IpAddress[]): void;
-    /** Says whether forwarding goes on if this process is killed. */
+    /** Sets whether the eBPF programs keep forwarding if this process is killed. */
     outlive(isOn: boolean): void;
-    /** Receives at these further interfaces, where these VIPs have their clients. */
+    /** Receives packets on these interfaces besides the uplink. `vips`: the VIPs whose clients are behind them. */
     useInterfaces(names: readonly string[], vips: readonly IpAddress[]): void;
-    /** Why some of them cannot be used, by name. */
+    /** For each of those interfaces that cannot be used, the reason. */
     readonly interfaceProblems: ReadonlyMap<string, string>;
   };
 }
@@ -68,7 +68,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     this.#layer2 = new Layer2Announcer({ ...options, moved: (move) => options.onMove?.moved(move) });
   }
 
-  /** Bits of the VIPs that this MUX cannot serve, for its peers. */
+  /** `vipBit`s of the VIPs that this MUX cannot serve, for its peers. */
   get unserved(): readonly number[] {
     return this.#unserved.bits;
   }
@@ -84,13 +84,13 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     return [...(this.#options.routed?.announced ?? []), ...this.#layer2.held.keys()];
   }
 
-  /** Those of `announced` that the uplink's routers should know, for the path test. */
+  /** The announced VIPs that the uplink's routers should have routes to, for the path test. */
   get testable(): readonly IpAddress[] {
     const { elsewhere, policies } = this.#plan;
     return this.announced.filter((vip) => !elsewhere.has(vip) && !policies.get(vip)?.routers.length);
   }
 
-  /** VIPs whose lost tests are a fault of their own, and not of the MUX. */
+  /** VIPs for which a failed path test is a fault of the VIP, not of the MUX. */
   get offSubnet(): ReadonlySet<IpAddress> {
     return this.#plan.offSubnet;
   }
@@ -121,12 +121,12 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     ];
   }
 
-  /** The latest first. */
+  /** The layer-2 VIPs that this MUX answers for, most recently acquired first. */
   get held(): HeldAddress[] {
     return [...this.#layer2.held.values()].slice(-HELD_MAX).reverse();
   }
 
-  /** `lost`: VIPs that fail the path test. */
+  /** Returns the faults of single VIPs. `lost`: VIPs that fail the path test. */
   faults(lost: readonly IpAddress[]): AddressFault[] {
     const { elsewhere, policies, samples, offSubnet } = this.#plan;
     const { routed, selfTest } = this.#options;
@@ -165,8 +165,8 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     if (hasLayer2) this.#unserved.update(plan.layer2, cutOff(), this.#broken, clock.nowMs());
     const heard = hasLayer2 ? peers() : [];
     const mute = heard.length < peerCount() ? this.#unserved.mute(clock.nowMs()) : [];
-    // The others may have forgotten this MUX. It leaves each VIP to a machine that answers for it (A1), except
-    // where a provider moves the addresses: its gateway may answer for all of them.
+    // The peers may have removed this MUX. It leaves each VIP to any device that answers for it (layer2-interface.ts,
+    // A1), except with `onMove`: the hosting provider's gateway may answer for all addresses.
     const defersToOthers = heard.length === 0 && peerCount() > 0 && !hasJoined() && onMove === null;
     const unserved = defersToOthers ? plan.layer2.map(({ bit }) => bit) : this.unserved;
     this.#layer2.announce({ vips: plan.layer2, peers: heard, unserved, mute });
@@ -184,7 +184,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     const kept = [...watched.vips()].flatMap(({ address, placement }) =>
       own.has(address) && placement?.places.every(({ mux }) => !others.includes(mux)) ? address : [],
     );
-    // A MUX that hears nobody has just started. Its membership decides when it is alone.
+    // Without announcing peers, this MUX has just started. `Membership` decides when it counts as alone.
     if (kept.length === 0 || others.length === 0) this.withdraw();
     else this.announce(isEqual(kept, this.#vips) ? this.#vips : kept);
   }

@@ -15,7 +15,7 @@ import { IPV6_HEADER_BYTES, IPV6_NEXT_HEADER } from "../../lib/packet/ipv6.js";
 import { UDP_DESTINATION_PORT, UDP_HEADER_BYTES, UDP_LENGTH, UDP_SOURCE_PORT } from "../../lib/packet/udp.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 
-/** Port of tests at VIPs. The other kinds go to the port at which MUXes take messages of their peers. */
+/** Destination port of test packets. Receipts and control packets go to `PEER_PORT`. */
 export const PATH_TEST_PORT = 46_803;
 
 export const TEST = 1;
@@ -35,7 +35,7 @@ const TTL = 16;
 export interface PathMessage {
   readonly kind: number;
   readonly mark: bigint;
-  /** A signed number. */
+  /** IPv4 address of the sender, as a signed 32-bit number. */
   readonly sender: number;
   readonly number: number;
 }

@@ -33,9 +33,9 @@ const SOURCE_PORT_MIN = 1_024;
 const ROUND_MS = 400;
 /** Number of rounds without an arrival after which a VIP fails. A process that stalls counts no rounds meanwhile. */
 const MISSED_MAX = 4;
-/** Number of VIPs in a round whose last test arrived, and again of the others. All VIPs take turns. */
+/** Maximum number of healthy VIPs tested per round, and also of VIPs whose last test was lost. VIPs rotate. */
 const VIPS_PER_ROUND = 16;
-/** Number of packets to a VIP whose last test was lost. They have different ports, and so may take different ways. */
+/** Number of packets to a VIP whose last test was lost. Their source ports differ, so ECMP may spread them. */
 const RETRY_PACKETS = 4;
 /** Time in ms for which a packet of a client outweighs lost tests (T5). */
 const TRAFFIC_MS = 60_000;
@@ -70,7 +70,7 @@ interface TestedVip {
   /** True from a round's packets until one of them arrives. */
   isAwaited: boolean;
   missed: number;
-  /** Count of the clients' packets at the last missed round. */
+  /** The VIP's counter of client packets, as of the last missed round. */
   packets: number;
   trafficAtMs: number;
 }
@@ -79,14 +79,14 @@ export class PathTest {
   readonly #options: PathTestOptions;
   readonly #mark: bigint;
   readonly #address: Int32Array;
-  /** By number, in the order of their last tests. */
+  /** Tested VIPs by `number`, least recently tested first. */
   readonly #tested = new Map<number, TestedVip>();
   readonly #receipts: PathMessage[] = [];
   /** Number of rounds that have begun since any test arrived. */
   #silentRounds = 0;
   #lastNumber = 0;
   #roundAtMs = -Infinity;
-  /** (T4) */
+  /** True once a test or control packet has come back from the router (T4). */
   #doesRouterReturn = false;
 
   constructor(options: PathTestOptions) {
@@ -112,7 +112,7 @@ export class PathTest {
       this.#send(this.#message(CONTROL, 0), this.#address, this.#address, out);
   }
 
-  /** Removes the packets of the test from the batch, of this MUX and of others, and handles them. */
+  /** Removes the path test packets of this and other MUXes from the batch, and handles them. */
   take(batch: PacketBatch): void {
     const { view, offsets, lengths, links, count } = batch;
     let kept = 0;
@@ -199,7 +199,7 @@ export class PathTest {
     const [a = 0, b = 0, c = 0, d = 0] = addressWords(tested.vip)!;
     const slot = vips.find(a, b, c, d);
     const packets = slot === NOT_FOUND ? 0 : vips.packetsOf(slot);
-    // Packets in the first missed rounds may have been on their way when the path broke.
+    // Client packets of the first missed rounds may have been in flight when the path broke.
     if (++tested.missed >= MISSED_MAX && packets > tested.packets) tested.trafficAtMs = nowMs;
     tested.packets = packets;
     tested.isAwaited = false;

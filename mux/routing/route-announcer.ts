@@ -1,7 +1,7 @@
-/** Tells routers which VIPs have this MUX as next hop: by BGP in a data centre (Ananta §3.3.1). */
+/** Announces to routers which VIPs have this MUX as next hop: by BGP in a data centre (Ananta §3.3.1). */
 import type { IpAddress } from "../../lib/core/brands.js";
 
-/** BGP policies of single VIPs, from their AddressPools. `routers` empty: all. A change makes a new map. */
+/** BGP policies of single VIPs, from their AddressPools. `routers` empty: all. A change must create a new map. */
 export type RoutePolicies = ReadonlyMap<
   IpAddress,
   { readonly routers: readonly string[]; readonly communities: readonly string[] }
@@ -11,7 +11,7 @@ export interface RouteAnnouncer {
   start(): void;
   /** Announces exactly these VIPs from now on. May be called again with an equal list. */
   announce(vips: readonly IpAddress[], policies?: RoutePolicies): void;
-  /** Withdraws the VIPs that a peer can announce, and keeps the others. Absent: `withdraw` does as much. */
+  /** Withdraws the VIPs that a peer can announce, and keeps the others. Absent: the caller uses `withdraw`. */
   standBy?(vips: readonly IpAddress[]): void;
   /** Withdraws all VIPs at once. Safe to call twice. */
   withdraw(): void;
@@ -42,7 +42,7 @@ export interface RouterSessionStatus {
   readonly isUp: boolean;
   /** Null: the session has no BFD. */
   readonly isBfdUp: boolean | null;
-  /** Reason why BFD stays down beside a BGP session that is up, with a remedy; null: it does not. */
+  /** Reason why BFD stays down although the BGP session is up, with a remedy; null: no such problem. */
   readonly bfdProblem: string | null;
   /** Routes that this router has from this MUX. */
   readonly routes: number;

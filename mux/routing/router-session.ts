@@ -29,7 +29,7 @@ export interface RouterSessionOptions extends BgpSessionOptions {
 
 /** Time in ms for the router to receive the last message before the connection is destroyed. */
 const CLOSE_MS = 1_000;
-/** Time in ms in which BFD must come up beside an established session. Routers begin it then, at a packet a second. */
+/** Time in ms for BFD to come up once BGP is established. Routers start BFD only then, at one packet per second. */
 const BFD_START_MS = 10_000;
 
 export class RouterSession {
@@ -41,7 +41,7 @@ export class RouterSession {
   #loggedProblem: string | null = null;
   #loggedGap: string | null = null;
   #bfd: Omit<BfdEvent, "router"> = { obstacle: "silent", socketProblem: null };
-  /** Time in ms since which the session is up and BFD is not; Infinity: that is not so. */
+  /** Time in ms since which BGP has been up and BFD down; Infinity: BFD is up or unused, or BGP is down. */
   #withoutBfdSinceMs = Infinity;
   #loggedBfdProblem: string | null = null;
   #isReachable = true;
@@ -100,7 +100,7 @@ export class RouterSession {
     });
   }
 
-  /** Passes on the kernel's view of the way to the router. */
+  /** Handles a change of the kernel's route to the router. */
   pathChanged({ kind, problem }: Pick<Path, "kind" | "problem">): void {
     const isBack = problem === null && !this.#isReachable;
     this.#isReachable = problem === null;

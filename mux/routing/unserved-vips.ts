@@ -1,10 +1,10 @@
 /**
  * [pure] Finds the VIPs of layer 2 that this MUX cannot serve.
  *
- * (U1) A VIP is *unserved* if its interface is broken, or one of its pools is cut off. It goes to a MUX that is known
- *      to serve it: by its messages (vip-owners.ts), or by its answers to probes (layer2-interface.ts).
- * (U2) A divided switch may pass neither. While a MUX is not heard, this one is therefore *mute* for VIPs of which it
- *      can serve nothing at all. If the other MUX is dead, clients lose only their refusals.
+ * (U1) A VIP is *unserved* if its interface is broken, or one of its pools is cut off. It moves to a MUX that can
+ *      serve it, as shown by that MUX's status (vip-owners.ts) or its answers to probes (layer2-interface.ts).
+ * (U2) A partitioned switch may block both. While a peer's status is missing, this MUX is therefore *mute*: it does not
+ *      answer for VIPs of which it can serve nothing at all. If the peer is dead, clients only miss their resets.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -13,15 +13,15 @@ import type { WatchedItems } from "../control/watched-items.js";
 import type { CutOff } from "../dataplane/effective-pools.js";
 import type { VipPlan } from "./vip-plan.js";
 
-/** Time in ms before a MUX outside a minority is mute. Usually a server has died, and its clients need resets. */
+/** Delay in ms before muting, unless `isInMinority`. Usually a server has died, and its clients need resets. */
 const GRACE_MS = 5_000;
 
 export class UnservedVips {
-  /** Sorted bits (U1). A change makes a new list. */
+  /** Sorted `vipBit`s of the unserved VIPs (U1). A change creates a new array. */
   bits: readonly number[] = [];
   readonly #watched: Pick<WatchedItems, "rules" | "natVips">;
   #inputs: readonly unknown[] = [];
-  /** Time in ms since which nothing of a VIP can be served. */
+  /** For each VIP of which this MUX can serve nothing, the time in ms since which that is so. */
   #deadSince: ReadonlyMap<IpAddress, number> = new Map();
   #graceMs = GRACE_MS;
 
@@ -29,7 +29,7 @@ export class UnservedVips {
     this.#watched = watched;
   }
 
-  /** `broken`: interfaces that cannot be used. It does little while its arguments stay the same objects. */
+  /** Recomputes the unserved VIPs, unless the inputs are unchanged. `broken`: interfaces that cannot be used. */
   update(vips: VipPlan["layer2"], cutOff: CutOff, broken: readonly string[], nowMs: number): void {
     const { natVips } = this.#watched;
     const inputs = [vips, cutOff, broken.join(), natVips.size];
@@ -52,7 +52,7 @@ export class UnservedVips {
     this.#graceMs = isInMinority ? 0 : GRACE_MS;
   }
 
-  /** The VIPs of (U2), for the case that a MUX is not heard. */
+  /** Returns the VIPs that this MUX must not answer for while a peer's status is missing (U2). */
   mute(nowMs: number): readonly IpAddress[] {
     return [...this.#deadSince].flatMap(([vip, sinceMs]) => (nowMs - sinceMs >= this.#graceMs ? vip : []));
   }

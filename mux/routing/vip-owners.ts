@@ -1,4 +1,4 @@
-/** [pure] Divides VIPs over MUXes, of which each answers for its own. Every MUX computes the same result. */
+/** [pure] Assigns each layer-2 VIP to the one MUX that answers for it. Every MUX computes the same result. */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { groupBy } from "../../lib/core/group-by.js";
 
@@ -6,21 +6,21 @@ export interface Layer2Vip {
   readonly address: IpAddress;
   /** See `vipBit`. */
   readonly bit: number;
-  /** Its interface at this MUX. */
+  /** Interface of this MUX on the VIP's network. */
   readonly interface: string;
-  /** The MUXes on its network, with this one; null: all. */
+  /** Names of the MUXes on the VIP's network, including this one; null: all. */
   readonly muxes: readonly string[] | null;
 }
 
 export interface Candidate {
   readonly name: string;
-  /** Bits of the VIPs that it cannot serve. */
+  /** `vipBit`s of the VIPs that this candidate cannot serve. */
   readonly unserved: ReadonlySet<number>;
-  /** True for a MUX that the others do not count. It gets only what none of them can serve. */
+  /** True for a MUX that its peers have removed from the pool. It gets only VIPs that no peer can serve. */
   readonly isLastResort: boolean;
 }
 
-/** Each network is divided by itself. A VIP whose MUX cannot serve it goes to one that can, and no other VIP moves. */
+/** Returns each VIP's owner, per network. If a MUX cannot serve a VIP, only that VIP moves, to a MUX that can. */
 export function ownersOf(vips: readonly Layer2Vip[], candidates: readonly Candidate[]): ReadonlyMap<IpAddress, string> {
   const owners = new Map<IpAddress, string>();
   for (const group of groupBy(vips, ({ muxes }) => muxes?.join()).values()) {
@@ -31,7 +31,7 @@ export function ownersOf(vips: readonly Layer2Vip[], candidates: readonly Candid
     );
     for (const { address, bit } of group) {
       const able = preferred(present.filter(({ unserved }) => !unserved.has(bit)));
-      const usual = shares.get(address)!; // each address has a share, as below
+      const usual = shares.get(address)!; // `divide` assigns every address, as below
       owners.set(address, able.length === 0 || able.includes(usual) ? usual : divide([address], able).get(address)!);
     }
   }
@@ -66,7 +66,7 @@ function divide(vips: readonly IpAddress[], muxes: readonly string[]): ReadonlyM
 /** FNV-1a, with a final mix so that similar names differ in the high bits, too. */
 function scoreOf(vip: IpAddress, mux: string): number {
   let hash = 0x811c9dc5;
-  for (const letter of `${vip} ${mux}`) hash = Math.imul(hash ^ letter.codePointAt(0)!, 0x01000193); // it has a letter
+  for (const letter of `${vip} ${mux}`) hash = Math.imul(hash ^ letter.codePointAt(0)!, 0x01000193); // never empty
   hash = Math.imul(hash ^ (hash >>> 16), 0x85eb_ca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2_ae35);
   return (hash ^ (hash >>> 16)) >>> 0;

@@ -1,4 +1,4 @@
-/** [pure] Sorts the VIPs of a MUX by the way in which it announces them. */
+/** [pure] Groups the VIPs of a MUX by how it announces them. */
 import { type AddressFamily, familyOf } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import type { MuxVipItem } from "../../lib/dataplane/mux-items.js";
@@ -16,16 +16,16 @@ export interface PlanSettings {
 
 export interface VipPlan {
   readonly layer2: readonly (Layer2Vip & { readonly vipId: number })[];
-  /** The others, for the announcer of `routes`. */
+  /** VIPs that are not on layer 2, for the announcer of the setting `routes`. */
   readonly routed: readonly IpAddress[];
   readonly policies: RoutePolicies;
-  /** One of the VIPs of each family that go to all routers. The others fare the same. */
+  /** One VIP per address family among those that go to all routers. Its route status applies to all of them. */
   readonly samples: ReadonlyMap<AddressFamily, IpAddress>;
   /** VIPs that do not arrive at the uplink, with their interfaces. */
   readonly elsewhere: ReadonlyMap<IpAddress, readonly string[]>;
   /** See `Placement.offSubnet`. */
   readonly offSubnet: ReadonlySet<IpAddress>;
-  /** Further interfaces at which packets arrive. */
+  /** Interfaces besides the uplink on which packets arrive. */
   readonly interfaces: readonly string[];
 }
 
@@ -42,7 +42,7 @@ export function planVips(vips: readonly MuxVipItem[], { name, routes, uplink }: 
     const place = placement?.places.find(({ mux }) => mux === name);
     let at = place?.interfaces ?? [];
     if (routes.kind === "layer2" || place?.layer2 === true) {
-      if (place?.layer2 === false) continue; // it was placed for the settings of an earlier process
+      if (place?.layer2 === false) continue; // placed according to the settings of an earlier process
       const muxes = placement?.places.flatMap((each) => (each.layer2 ? each.mux : [])) ?? null;
       layer2.push({ vipId, address, bit: vipBit(vipId), interface: at[0] ?? uplink, muxes });
       if (placement?.offSubnet === true) offSubnet.add(address);

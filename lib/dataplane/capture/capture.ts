@@ -10,7 +10,7 @@ export const AROUND_EVENT_MS = 60_000;
 
 export interface CaptureSpec {
   readonly name: string;
-  /** Selection by the operator, such as "dip default/10.0.0.4". */
+  /** What the operator asked to capture, for display, such as "dip default/10.0.0.4". */
   readonly about: string;
   readonly scope: CaptureScope;
   /** In tcpdump's syntax; "": every packet. */
@@ -28,16 +28,16 @@ export type CaptureEnd = "stopped" | "time is over" | "no more room";
 
 export class Capture {
   readonly spec: CaptureSpec;
-  /** Where the packets are now: a backend may have moved since the capture began. */
+  /** Current scope. It differs from `spec.scope` if a backend has moved since the capture began. */
   scope: CaptureScope;
   readonly startedMs: number;
   readonly store: PacketStore;
   /** Captured packets and their bytes on the wire, discarded ones included. */
   packets = 0;
   bytes = 0;
-  /** Number of events of the trigger. */
+  /** Number of times that the trigger has fired. */
   events = 0;
-  /** Null: it is running. */
+  /** Why the capture has ended; null: it is running. */
   end: CaptureEnd | null = null;
   endedMs = 0;
   endsAtMs: number;
@@ -54,7 +54,7 @@ export class Capture {
     this.store = new PacketStore({ bytesMax, isRing: spec.isRing, aroundMs });
   }
 
-  /** True: `spec` asks for the same packets, perhaps for another time. */
+  /** True if `spec` selects the same packets as this capture. Its duration may differ. */
   isFor(spec: CaptureSpec): boolean {
     const { about, filter, isRing, trigger, packetBytes } = this.spec;
     return (
@@ -66,7 +66,7 @@ export class Capture {
     );
   }
 
-  /** Keeps the forms of one packet, before and after translation, if one of them is in scope and one matches. */
+  /** Stores a packet's `forms` (as received, as sent) if any is in scope and any matches the filter. */
   take(forms: readonly SeenPacket[], count: number, timeMs: number): void {
     if (this.end !== null || !this.#isSelected(forms, count)) return;
     for (let at = 0; at < count; at++) {

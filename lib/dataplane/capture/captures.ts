@@ -4,8 +4,8 @@
  *
  *     io --batch--> process(packet) --> 0..n packets      both forms --> filter --> store
  *
- * (C1) Without a running capture, packets take the usual way, and cost nothing more than one comparison per batch.
- * (C2) At most `PACKETS_PER_SECOND_MAX` packets are examined per second. The others take the usual way and are counted.
+ * (C1) Without a running capture, packets are processed in batches, at the cost of one comparison per batch.
+ * (C2) At most `PACKETS_PER_SECOND_MAX` packets are examined per second. The others are only processed and counted.
  */
 import { AnantaError } from "../../core/errors.js";
 import { addressWords } from "../../packet/address-words.js";
@@ -23,7 +23,7 @@ export const CAPTURE_MEGABYTES = 64;
 export const PACKETS_PER_SECOND_MAX = 50_000;
 /** Maximum number of captures of a process, ended ones included. */
 const CAPTURES_MAX = 16;
-/** Maximum number of running captures. Each may use this part of the memory. */
+/** Maximum number of running captures. Each may use an equal share of the memory. */
 const CAPTURES_RUNNING_MAX = 4;
 /** Time in ms for which an ended capture can be read. */
 const KEEP_MS = 86_400_000;
@@ -37,7 +37,7 @@ export interface CapturesOptions {
   readonly bytesMax: number;
   /** Counters of dropped packets, in the order of `DROP_REASONS`. */
   readonly drops: Float64Array;
-  /** Called when captures begin or end, with the scopes of all running ones. Their packets must pass `process`. */
+  /** Called with the scopes of all running captures when these change. Packets in scope must go through `process`. */
   readonly watch: (scopes: readonly CaptureScope[]) => void;
 }
 
@@ -60,8 +60,8 @@ export class Captures {
   #inSecond = 0;
   #tickAtMs = 0;
   /**
-   * Wall clock time minus the time of `process`, in ms. Wall clocks have whole milliseconds, so the largest of many
-   * differences is exact. Packets of two servers are then in the right order if their clocks agree.
+   * Wall clock time minus the monotonic `nowMs`, in ms. The wall clock is truncated to whole ms, so the largest of many
+   * samples is the exact offset. Packets of two servers then sort correctly if their clocks agree.
    */
   wallOffsetMs = 0;
 
@@ -97,26 +97,26 @@ export class Captures {
       const first = out.count;
       process(single, nowMs, out);
       const received = this.#form(0);
-      received.set(single, 0, this.#receivedAt(single.links[0]!)); // it has one packet
-      // also a packet that was answered, with a reset or "too big"
+      received.set(single, 0, this.#receivedAt(single.links[0]!)); // `single` has one packet
+      // A packet that was answered with a reset or "too big" counts as dropped, too.
       received.drop = drops.findIndex((count, reason) => count !== this.#dropsBefore[reason]);
       this.#take(this.#formsOf(out, first, 1), nowMs);
     }
   }
 
-  /** Captures the packets in `out` from `first` on, which this process sends by itself. */
+  /** Captures the packets in `out` from index `first` on, which this process has generated itself. */
   sent(out: PacketBatch, first: number, nowMs: number): void {
     for (let index = first; index < out.count; index++) {
       if (out.links[index] === HOST_LINK || !this.#mayExamine(nowMs)) continue;
       this.#form(0).set(out, index, this.#sentTo(out.links[index]!)); // index < count
-      // A host resets both ends of a connection. Only one reset names the VIP, and only the other one the backend.
+      // A host resets both ends of a connection. One reset has the VIP and the other the backend, so capture both.
       const isPair = this.#isOtherReset(out, index + 1);
       this.#take(isPair ? 2 : 1, nowMs);
       if (isPair) index++;
     }
   }
 
-  /** Reads a packet as form 1. True if it resets the remote of the connection whose backend form 0 resets. */
+  /** Loads packet `index` as form 1. True if form 0 resets a backend, and form 1 the remote end of that connection. */
   #isOtherReset(out: PacketBatch, index: number): boolean {
     const [toBackend, toRemote] = [this.#form(0), this.#form(1)];
     if (toBackend.point !== POINT.toBackend || !toBackend.isReset) return false;
@@ -141,11 +141,11 @@ export class Captures {
   // ---- requests ----
 
   /**
-   * Starts a capture. The same request again lets it run on, for the whole time from now. Throws INVALID_ARGUMENT for a
-   * wrong filter, ALREADY_EXISTS for a name in use, and FAILED_PRECONDITION if there is no memory.
+   * Starts a capture. Repeating the request extends it to `forMs` from now. Throws INVALID_ARGUMENT for a bad filter,
+   * ALREADY_EXISTS for a name in use, and FAILED_PRECONDITION if there is no memory.
    */
   start(spec: CaptureSpec, nowMs: number): Capture {
-    // "All packets of a host" means at a MUX: those that it sends there.
+    // At a MUX, a capture of all packets of a host selects only the packets sent to that host.
     const scope = { ...spec.scope, isAll: spec.scope.isAll && this.#options.role === "host" };
     const known = this.#captures.get(spec.name);
     if (known !== undefined) {
@@ -195,7 +195,7 @@ export class Captures {
     return store === undefined ? null : { ...store.read(from, bytesMax), end: store.end };
   }
 
-  /** Returns the memory of a new capture. The oldest ended captures make room for it. */
+  /** Returns the bytes that a new capture may use. Evicts the oldest ended captures to free them. */
   #makeRoom(): number {
     const { bytesMax } = this.#options;
     if (bytesMax === 0)
@@ -235,7 +235,7 @@ export class Captures {
     for (const capture of this.#running) capture.take(this.#forms, count, nowMs);
   }
 
-  /** Adds the packets in `out` from `first` on as forms from `count` on. Returns the number of forms. */
+  /** Stores the packets in `out` from index `first` on in `#forms`, from index `count` on. Returns the new count. */
   #formsOf(out: PacketBatch, first: number, count: number): number {
     let forms = count;
     for (let index = first; index < out.count; index++) {
@@ -259,9 +259,9 @@ export class Captures {
     return link === WIRE_LINK ? POINT.hostSent : POINT.toBackend;
   }
 
-  /** Batch for one packet in the memory of `batch`. */
+  /** Returns a one-packet batch that shares the arena of `batch`. */
   #singleFor(batch: PacketBatch): PacketBatch {
-    const memory = batch.arena.buffer as ArrayBuffer; // batches never use shared memory of threads
+    const memory = batch.arena.buffer as ArrayBuffer; // a batch never uses a SharedArrayBuffer
     if (this.#single.arena.buffer !== memory) this.#single = new PacketBatch({ packets: 1, memory });
     return this.#single;
   }

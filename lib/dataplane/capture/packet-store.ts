@@ -10,13 +10,13 @@ import type { CapturePoint } from "./points.js";
 
 /** Size of a block. A longer packet has a block of its own. */
 const BLOCK_BYTES = 65_536;
-/** Time, length on the wire, length here, point, drop reason. */
+/** Size of the header of a stored packet: time, original length, stored length, capture point, drop reason. */
 const RECORD_BYTES = 16;
 
 export interface StoredPacket {
   readonly timeMs: number;
   readonly point: CapturePoint;
-  /** Place in `DROP_REASONS`; -1: the packet was not dropped here. */
+  /** Index in `DROP_REASONS`; -1: the packet was not dropped here. */
   readonly drop: number;
   /** Length of the packet; `bytes` may have only its beginning. */
   readonly originalBytes: number;
@@ -89,12 +89,12 @@ export class PacketStore {
     return true;
   }
 
-  /** True if it has packets of the flow that `read` returns, or others of about the same time. */
+  /** True if a block that `read` returns packets from has a packet of this flow, even if `read` skips that packet. */
   hasFlow(flow: number): boolean {
     return this.#blocks.some((block) => block.flows.has(flow) && this.#hasWanted(block));
   }
 
-  /** Keeps the packets around this time. */
+  /** Marks an event: packets within `aroundMs` of this time are kept. */
   mark(timeMs: number): void {
     const { aroundMs } = this.#options;
     if (aroundMs === null) return;
@@ -168,7 +168,7 @@ export class PacketStore {
     this.#usedBytes -= block?.view.byteLength ?? 0;
     const oldest = this.#blocks[0];
     const oldestMs = oldest === undefined || oldest.count === 0 ? Infinity : oldest.view.getFloat64(0);
-    while (this.#windows.length > 1 && this.#windows[0]!.toMs < oldestMs) this.#windows.shift(); // it has two or more
+    while (this.#windows.length > 1 && this.#windows[0]!.toMs < oldestMs) this.#windows.shift();
   }
 }
 

@@ -1,4 +1,4 @@
-/** [pure] Places on the way of a packet where captures see it. The numbers are those of `CapturePoint` in the API. */
+/** [pure] Points on a packet's path where captures see it. The numbers are those of `CapturePoint` in the API. */
 export const POINT = {
   /** At a MUX, as the router sent it. */
   muxReceived: 1,

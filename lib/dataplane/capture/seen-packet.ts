@@ -1,4 +1,4 @@
-/** [pure] A packet as a capture sees it: its place, its bytes, and its parsed headers without the outer one. */
+/** [pure] A packet as a capture sees it: capture point, bytes, and parsed headers without the tunnel header. */
 import { createPacketHeader, type PacketHeader, clearTransport } from "../../packet/header.js";
 import { NO_FAULT } from "../../packet/fault.js";
 import { PROTOCOL_TCP } from "../../packet/ipv4.js";
@@ -18,7 +18,7 @@ export class SeenPacket {
   /** Where the packet came from or goes to, see `PacketBatch`. */
   link = 0;
   point: CapturePoint = 1;
-  /** Place in `DROP_REASONS`; -1: the packet was not dropped here. */
+  /** Index in `DROP_REASONS`; -1: the packet was not dropped here. */
   drop = -1;
   /** True if the bytes are an IP packet. Then `header` is that of the innermost one. */
   isValid = false;
@@ -54,7 +54,7 @@ export class SeenPacket {
     return this.isValid && this.header.protocol === PROTOCOL_TCP && (this.header.tcpFlags & TCP_RST) !== 0;
   }
 
-  /** Compares addresses only: a backend may see another port of its client. */
+  /** True if this packet's destination is the other's source. Ignores ports: NAT may change the client's port. */
   goesToSourceOf({ header: other }: SeenPacket): boolean {
     const { destination0, destination1, destination2, destination3 } = this.header;
     return isSameAddress(

@@ -19,7 +19,7 @@ export interface BfdThreadData {
   readonly heartbeat: Int32Array;
 }
 
-/** Makes the thread end all sessions in order. */
+/** Command that makes the thread shut down all sessions cleanly. */
 export const STOP = "stop";
 
 /** A list replaces the thread's neighbours. */

@@ -32,13 +32,13 @@ export class BfdMonitor {
     this.#feeding = setInterval(() => Atomics.add(heartbeat, 0, 1), HEARTBEAT_MS);
   }
 
-  /** May be called again with an equal list. */
+  /** Replaces the routers with which BFD runs. An unchanged list has no effect. */
   setNeighbours(neighbours: readonly BfdNeighbour[]): void {
     if (!isDeepStrictEqual(neighbours, this.#neighbours)) this.#thread.postMessage(neighbours);
     this.#neighbours = neighbours;
   }
 
-  /** Tells the routers that the sessions end on purpose. */
+  /** Signals admin-down to the routers, and ends the thread. */
   stop(): void {
     clearInterval(this.#feeding);
     this.#thread.postMessage(STOP);

@@ -1,6 +1,6 @@
 /**
- * Lets the BFD thread run on time on a busy server. At 50 ms x 3, a delay of 105 ms ends a session. Beside 20 busy
- * processes on two cores, each of the two waits below has taken longer.
+ * Lets the BFD thread run on time on a busy server. At 50 ms x 3, a delay of 105 ms ends a session. With 20 busy
+ * processes on two cores, waiting for a CPU and waiting for V8's garbage collector have each taken longer.
  */
 import { setPriority } from "node:os";
 import { setFlagsFromString } from "node:v8";
@@ -12,8 +12,8 @@ const PRIORITY = 1;
 const NICE = -10;
 
 /**
- * The calling thread no longer waits for a processor. A nice value is the second choice, because it counts only among
- * the threads of one control group or session. Without the permission for either, the priority stays.
+ * Gives the calling thread real-time priority. A nice value is the fallback, because it counts only among the threads
+ * of one control group or session. Without the permission for either, the priority stays.
  */
 export function raisePriority(): void {
   if (schedSetScheduler(0, SCHED_RR, Int32Array.of(PRIORITY)) === 0) return;
@@ -25,8 +25,7 @@ export function raisePriority(): void {
 }
 
 /**
- * A collection of pending objects no longer waits for V8's helper threads, which have normal priority. This holds for
- * the whole process. Full collections are rare, and their flags must stay: `--no-parallel-marking` crashes a running
- * V8.
+ * Stops young-generation garbage collections of the whole process from waiting for V8's helper threads, which have
+ * normal priority. Full collections are rare, and must stay parallel: `--no-parallel-marking` crashes a running V8.
  */
 export const scavengeWithoutHelpers = (): void => setFlagsFromString("--no-parallel-scavenge");

@@ -10,7 +10,7 @@
  *
  * (F1) The time of the next periodic packet follows from the last one and the intervals that apply at this moment. A
  *      router that asks for a shorter interval gets it at once (§6.8.3), because it shortens its detection time too.
- * (F2) Each packet of the router causes at most two of this end, and all of these share `REPLIES_PER_SECOND`.
+ * (F2) Each packet of the router triggers at most two replies, and all replies share `REPLIES_PER_SECOND`.
  */
 import { asksForAuthentication, DIAGNOSTIC, encodeBfd, parseBfd, type BfdPacket, type BfdState } from "./packet.js";
 
@@ -20,8 +20,8 @@ const SLOW_MS = 1_000;
 const REPLIES_PER_SECOND = 40;
 
 /**
- * Reason why a session is not up. "silent": the router sends nothing. "authentication": it demands some. "unheard": it
- * sends, but does not take the packets of this end. "switched-off": it says admin-down.
+ * Reason why a session is not up. "silent": the router sends nothing. "authentication": the router requires it.
+ * "unheard": the router sends, but does not accept this end's packets. "switched-off": the router signals admin-down.
  */
 export type BfdObstacle = "silent" | "authentication" | "unheard" | "switched-off";
 
@@ -30,7 +30,7 @@ export interface BfdOptions {
   readonly multiplier: number;
   /** Not 0, and unique among the sessions of this machine. */
   readonly discriminator: number;
-  /** Returns a number in [0, 1), which spreads the packets of many sessions. */
+  /** Returns a number in [0, 1), for the jitter of the send interval. */
   readonly random: () => number;
   readonly send: (packet: Uint8Array) => void;
 }
@@ -107,8 +107,8 @@ export class BfdSession {
   }
 
   /**
-   * Takes the session down until `resume`, so that routers use other paths. It says so once, and is then silent. A
-   * second packet would move the router on to "init", and a busy BIRD that never sees "down" keeps the routes.
+   * Takes the session down until `resume`, so that routers use other paths. Sends "down" once, and nothing after that:
+   * a second packet would move the router on to "init", and a busy BIRD that never sees "down" keeps the routes.
    */
   suspend(nowMs: number): void {
     if (this.#isSuspended || this.#state === "admin-down") return;
@@ -159,7 +159,7 @@ export class BfdSession {
     return this.#sentAtMs + Math.max(this.#desiredMinTxMs, peer?.requiredMinRxMs ?? 0) * this.#jitter;
   }
 
-  /** (F2) */
+  /** Rate limit of the replies (F2). */
   #mayReply(nowMs: number): boolean {
     if (nowMs - this.#repliesSinceMs >= 1_000) {
       this.#repliesSinceMs = nowMs;
@@ -168,7 +168,7 @@ export class BfdSession {
     return ++this.#replies <= REPLIES_PER_SECOND;
   }
 
-  /** Sends a packet from which the next interval counts. */
+  /** Sends a packet and restarts the send interval. */
   #transmit(nowMs: number): void {
     this.#sentAtMs = nowMs;
     this.#jitter = 0.75 + this.#options.random() * 0.15;

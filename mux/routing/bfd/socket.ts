@@ -20,7 +20,7 @@ const AF_INET6 = 10;
 const SOCK_DGRAM = 2;
 const SOCK_CLOEXEC = 0o2000000;
 
-/** Offset in classic BPF that stands for the start of the IP header (SKF_NET_OFF). */
+/** Offset of the IP header in a classic BPF filter (SKF_NET_OFF). */
 const NETWORK_HEADER = -0x10_0000;
 const TTL_AT = { ipv4: 8, ipv6: 7 };
 
@@ -46,7 +46,7 @@ export function openSender(neighbour: BfdNeighbour, random: () => number): Socke
   const { own } = neighbour;
   const sender = createSocket(familyOf(own) === "ipv4" ? "udp4" : "udp6");
   sender.bind(SOURCE_PORT_MIN + Math.floor(random() * SOURCE_PORTS), scoped(own, neighbour), () => {
-    sender.setTTL(TTL); // earlier packets wait for this
+    sender.setTTL(TTL); // packets sent before the bind completes are queued until after this
   });
   return sender;
 }

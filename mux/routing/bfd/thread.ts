@@ -28,13 +28,13 @@ interface Neighbour extends BfdNeighbour {
   reported: string;
 }
 
-/** Sockets by `endOf`. Routers on one network share one. */
+/** Receiving sockets by local address (`endOf`). Routers on one network share a socket. */
 const receivers = new Map<string, Socket>();
 const neighbours = new Map<string, Neighbour>();
 const endOf = ({ own, scope }: BfdNeighbour): string => `${own}%${scope}`;
 const keyOf = (neighbour: BfdNeighbour): string => `${endOf(neighbour)} ${neighbour.router}`;
 
-/** Sessions of neighbours that stay go on undisturbed. */
+/** Starts and stops sessions to match `wanted`. Sessions of unchanged neighbours continue. */
 function setNeighbours(wanted: readonly BfdNeighbour[]): void {
   for (const [key, each] of neighbours) {
     if (wanted.some((other) => keyOf(other) === key)) continue;
@@ -115,7 +115,7 @@ function listen(neighbour: BfdNeighbour): Socket {
 let isStopping = false;
 let timer: NodeJS.Timeout | undefined;
 let lookAtMs = Infinity;
-/** Waiting packets are read before the look: after a pause of this thread they prove that the router is alive. */
+/** Schedules `look`. It runs after queued packets are read, which prove the router alive if this thread has stalled. */
 function lookAt(atMs: number): void {
   if (atMs >= lookAtMs || isStopping) return;
   lookAtMs = atMs;

@@ -35,7 +35,7 @@ export function adviceFor({ code, subcode }: Fault, { asn, routerId, router }: S
 export const wrongAsAdvice = (found: number, { routerAsn }: SessionIdentity): string =>
   `the router is of AS ${found}, not ${routerAsn}: set the router's asn in routes.routers`;
 
-/** If a signature does not match, the router's kernel drops each segment without an answer. */
+/** Advice if the router does not answer at all. A wrong TCP MD5 signature has that effect, too. */
 export const silenceAdvice = ({ router, hasPassword }: SessionIdentity): string =>
   hasPassword
     ? `check that ${router} has the same TCP MD5 password for this MUX, and that port 179 is open`
@@ -43,7 +43,7 @@ export const silenceAdvice = ({ router, hasPassword }: SessionIdentity): string 
 
 const FAMILIES = { ipv4: "IPv4", ipv6: "IPv6" } as const;
 
-/** For VIPs of a family that the session lacks. `hasNextHop`: this MUX has an address of that family. */
+/** Advice for VIPs of an address family that the session lacks. `hasNextHop`: this MUX has such an address. */
 export const familyAdvice = (family: AddressFamily, hasNextHop: boolean, { router }: SessionIdentity): string =>
   hasNextHop
     ? `activate ${FAMILIES[family]} unicast for this MUX on router ${router}`
@@ -59,7 +59,7 @@ const BFD_ADVICE = {
   "switched-off": "BFD is shut down on the router; switch it on for this MUX there",
 } as const;
 
-/** For a BFD session that does not come up. `isRouted`: the router is not on a network of this server. */
+/** Advice for a BFD session that does not come up. `isRouted`: the router is not directly connected. */
 export function bfdAdvice({ obstacle, socketProblem }: Omit<BfdEvent, "router">, isRouted: boolean): string {
   const remedy = (): string => {
     if (socketProblem !== null) return `${socketProblem}; stop any other BFD daemon on this server`;

@@ -15,7 +15,7 @@ const CAPABILITY_EXTENDED_NEXT_HOP = 5;
 const CAPABILITY_GRACEFUL_RESTART = 64;
 const CAPABILITY_LONG_ASN = 65;
 const CAPABILITY_LONG_LIVED = 71;
-/** Flag of an address family in both capabilities of restarts: its packets have been forwarded meanwhile. */
+/** Forwarding State bit of an address family, in both graceful restart capabilities: forwarding has continued. */
 const HAS_FORWARDED = 0x80;
 /** Entry of the extended next hop capability: IPv4 unicast routes with IPv6 next hops. */
 const IPV4_OVER_IPV6 = [...u16(AFI.ipv4), ...u16(SAFI_UNICAST), ...u16(AFI.ipv6)];
@@ -37,8 +37,8 @@ export interface PeerOpen extends Speaker {
 }
 
 /**
- * The time of the ordinary restart (RFC 4724) is 0, because routes keep their preference in it. A router that knows
- * only that kind therefore removes them as soon as it loses the session.
+ * Encodes long-lived graceful restart (RFC 9494). The ordinary restart time (RFC 4724) is 0, because stale routes keep
+ * their preference during it. A router without RFC 9494 thus removes the routes as soon as it loses the session.
  */
 function restartCapabilities({ families, staleTimeSeconds = 0 }: Speaker): readonly number[] {
   if (staleTimeSeconds === 0) return [];

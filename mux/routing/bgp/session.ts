@@ -8,10 +8,10 @@
  *
  * (B1) Routes are sent only in `established`, and each change only once. The router forgets them when the session ends,
  *      or keeps them as its last resort until the next session has sent all routes.
- * (B2) If the router is silent for the hold time, this end closes the session. Time in which it was late is left out.
+ * (B2) If the router is silent for the hold time, this end closes the session. Stalls of this process do not count.
  * (B3) UPDATEs of the router reset the hold timer and are otherwise ignored.
  * (B4) If the router reads nothing for the send hold time, the kernel closes the connection.
- * (B5) The router cannot make this end send much: its requests for all routes are served once in `REFRESH_MS`.
+ * (B5) The router cannot make this end send much: ROUTE-REFRESH is answered at most once in `REFRESH_MS`.
  */
 import { familyOf, type AddressFamily } from "../../../lib/core/address.js";
 import { assertNever } from "../../../lib/core/assert.js";
@@ -42,16 +42,16 @@ const FAMILIES = ["ipv4", "ipv6"] as const;
 const CONNECT_MS = 5_000;
 /** Maximum time in ms from the connection to the router's OPEN. */
 const OPEN_MS = 10_000;
-/** A session that has lasted this time in ms was a success: the next failure counts as the first one. */
+/** After a session has lasted this time in ms, the next failure starts the retry backoff from its minimum. */
 const STABLE_MS = 30_000;
 /** Minimum time in ms between two answers to ROUTE-REFRESH (B5). */
 const REFRESH_MS = 1_000;
-/** Delay in ms of a tick from which this process counts as late (B2). */
+/** A tick that is this many ms late indicates a stall of this process (B2). */
 const LATE_MS = 500;
 
 /**
- * Time in ms without room for a message, because the router reads none, after which the TCP connection ends: the send
- * hold time of RFC 9687. The router's own messages do not prolong it.
+ * Returns the send hold time of RFC 9687 in ms: the TCP connection ends if the router reads nothing for this long.
+ * Messages from the router do not extend it.
  */
 export const sendHoldMs = (holdTimeSeconds: number): number => Math.max(480, 2 * holdTimeSeconds) * 1_000;
 
@@ -80,7 +80,7 @@ export interface WantedRoutes {
   readonly vips: readonly IpAddress[];
   /** True if the routes will be withdrawn soon: routers are asked to prefer others (RFC 8326). */
   readonly isDraining: boolean;
-  /** True while a MUX that has just started does not know its VIPs. Routes of its former process then stay (B1). */
+  /** True while a starting MUX lacks its VIPs. Delays End-of-RIB, so that the previous process's routes stay (B1). */
   readonly isPartial?: boolean;
   /** Communities of single VIPs, besides those of the session. */
   readonly communities?: ReadonlyMap<IpAddress, readonly Community[]>;
@@ -112,7 +112,7 @@ export class BgpSession {
   readonly #sentRoutes = new Set<IpAddress>();
   #sentCommunities: WantedRoutes["communities"];
   #isSentDraining = false;
-  /** True if this session has said that the router has all routes. */
+  /** True if this session has sent End-of-RIB. */
   #hasSentEnd = false;
   #failures = 0;
   /** Families whose routes the router has asked for again. */
@@ -247,8 +247,8 @@ export class BgpSession {
   }
 
   /**
-   * Notes that the router can be reached again. An attempt begins at once, whatever has failed before. A session that
-   * looks established sends a KEEPALIVE: if the router has ended it meanwhile, its answer resets the connection.
+   * Handles the router becoming reachable again: reconnects at once, without backoff. A session that looks established
+   * sends a KEEPALIVE instead: if the router has ended it meanwhile, its reply resets the connection.
    */
   routerIsBack(nowMs: number): void {
     const { kind } = this.#state;

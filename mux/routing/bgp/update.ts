@@ -39,7 +39,7 @@ export interface RouteAttributes {
   readonly nextHops: NextHops;
   /** Own address of a link-local session. It is part of each IPv6 next hop (RFC 2545 §3). */
   readonly linkLocal?: IpAddress | null;
-  /** True if the router takes IPv6 next hops for IPv4 routes. A link-local session then uses them (RFC 8950). */
+  /** True if the router accepts IPv6 next hops for IPv4 routes. A link-local session then uses them (RFC 8950). */
   readonly hasExtendedNextHop?: boolean;
   readonly localPreference: number;
   readonly communities: readonly Community[];

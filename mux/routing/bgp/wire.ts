@@ -1,7 +1,7 @@
 /**
  * The header of BGP messages (RFC 4271 §4.1), the message types, and the faults that a NOTIFICATION names (§4.5).
  *
- *     0  16  marker: all ones
+ *     marker (16 bytes, all ones) | length in bytes, with this header (2) | type (1)
  */
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { addressWords, isIpv4Words } from "../../../lib/packet/address-words.js";
