@@ -17,6 +17,7 @@
  * A flow has one word of state in the flow table: 0 (not examined), `NEVER`, or the time of the last message. A flow
  * causes few messages, and their rate is limited, so sending them may allocate memory.
  */
+import { assert } from "../../lib/core/assert.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import {
   FASTPATH_ADDRESS,
@@ -80,6 +81,9 @@ interface Moved {
   readonly seenAt: number;
 }
 
+/** Maximum size of a message to a host: the smallest MTU of IPv6. Lists of sticky clients come close to it. */
+const MESSAGE_BYTES_MAX = 1_280;
+
 export class Fastpath {
   /** Number of flows redirected and revoked since the start. */
   redirected = 0;
@@ -88,7 +92,7 @@ export class Fastpath {
   readonly #flows: FlowTable;
   readonly #encapsulator: Encapsulator;
   readonly #bucket = new TokenBucket(REDIRECTS_PER_SECOND, REDIRECTS_PER_SECOND);
-  readonly #message = new PacketBatch({ packets: 1, bytes: 256 });
+  readonly #message = new PacketBatch({ packets: 1, bytes: MESSAGE_BYTES_MAX });
   readonly #payload = new Uint8Array(FASTPATH_MESSAGE_BYTES);
   readonly #header = createPacketHeader();
   readonly #keys = new Map<number, Uint8Array>();
@@ -263,7 +267,7 @@ export class Fastpath {
     return this.sendToHost(to.dipSlot, FASTPATH_PORT, this.#payload, now, out);
   }
 
-  /** Sends a short message to a port of `FASTPATH_ADDRESS` at the DIP's host. Returns false if it could not be sent. */
+  /** Sends a message to a port of `FASTPATH_ADDRESS` at the DIP's host. Returns false if it could not be sent. */
   sendToHost(dipSlot: number, port: number, payload: Uint8Array, now: number, out: PacketBatch): boolean {
     const packet = buildUdpPacket({
       source: (this.#encapsulator.address >>> 0) as Ipv4,
@@ -274,7 +278,7 @@ export class Fastpath {
     });
     const batch = this.#message;
     batch.clear();
-    batch.append(packet);
+    assert(batch.append(packet), "a message to a host fits its buffer");
     const header = this.#header;
     if (parsePacket(batch.view, 0, packet.length, header) !== NO_FAULT) return false; // cannot fail: just built
     const { dips, hasher } = this.#tables;

@@ -96,9 +96,9 @@ async function startLossyShop(hosts: WholeSiteOptions["hosts"]): Promise<{ isLos
   return network;
 }
 
-/** Gives each MUX more clients of the pool's first member than it has room for. */
-function fillTables(): void {
-  const clients = Array.from({ length: STICKY_CLIENTS_MAX }, (_, n) => ({
+/** Gives each MUX clients of the pool's first member, by default more than it has room for. */
+function fillTables(length = STICKY_CLIENTS_MAX): void {
+  const clients = Array.from({ length }, (_, n) => ({
     hash: Math.imul(n + 1, 0x9e3779b1),
     ageMs: 0,
     isUdp: false,
@@ -149,6 +149,20 @@ describe.each(Object.entries(LAYOUTS))("backends on %s", (_, hosts) => {
 
 describe("a sticky client", () => {
   const hosts = LAYOUTS["servers of their own"]!;
+
+  it("is one of many that outlast the restarts of every agent and then every MUX", async () => {
+    await startShop(hosts, "tcp/7000 -> shop:7000");
+    const { site } = made;
+    fillTables(300); // two full messages and a part
+    for (let host = 1; host <= hosts.length; host++) await site.restartAgent(host);
+    await site.advance(3_000);
+    for (const mux of [1, 2]) {
+      site.killMux(mux);
+      await site.restartMux(mux);
+      await site.advance(6_000);
+    }
+    expect(entries()).toEqual([300, 300]);
+  });
 
   it("moves after its time without a new connection, and not before", async () => {
     await startShop(hosts, "tcp/7000 -> shop:7000", {}, { affinitySeconds: 20 });
