@@ -92,6 +92,13 @@ export class MemberTable {
    */
   putPool(pool: MuxPoolItem, dips: DipLocators): void {
     for (const { dipId, state } of pool.members) this.#put(pool, dipId, state ?? MEMBER_UP, dips);
+  }
+
+  /**
+   * Unbinds the UDP flows of members that are down and do not serve. Call it when the kernel has the pool's new Maglev
+   * table: until then, it can bind further flows to these members.
+   */
+  moveDatagrams(pool: MuxPoolItem): void {
     const down = pool.members.filter(({ state }) => state === MEMBER_DOWN);
     const serving = new Set(down.length === 0 ? [] : servingMembers(pool));
     for (const member of down) if (!serving.has(member)) this.#raise(this.find(pool.poolId, member.dipId), false, true);

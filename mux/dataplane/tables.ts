@@ -325,9 +325,9 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
         const stored = this.#effective.put(item);
         this.members.putPool(stored, this.dips);
         const pool = this.pools.put(stored, this.members);
-        this.loads.putPool(pool, this.members);
-        this.sticky.putPool(pool);
+        this.loads.putPool(pool, this.members, () => this.sticky.putPool(pool));
         this.balancer?.putPool(pool);
+        this.members.moveDatagrams(stored);
         if (before?.kind === "pool" && !before.dispatch?.leastConnections && item.dispatch?.leastConnections)
           this.#countAnew(item.poolId);
         this.endsGeneration++;

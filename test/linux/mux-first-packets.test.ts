@@ -4,7 +4,7 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import type { IpAddress, Ipv4, LogIndex, MuxId, VipId } from "../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../lib/dataplane/fastpath-message.js";
-import type { MuxItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
+import { MEMBER_DOWN, type MuxItem, type MuxSnatItem } from "../../lib/dataplane/mux-items.js";
 import { ORPHANED_FLOWS, writeHostMessage } from "../../lib/dataplane/host-message.js";
 import { HOST_MESSAGE_PORT, writeFlowList } from "../../lib/dataplane/pinned-flows.js";
 import { buildUdpPacket } from "../../lib/packet/build.js";
@@ -12,6 +12,7 @@ import { foldSum, sumWords } from "../../lib/packet/checksum.js";
 import { MAPPED_WORD } from "../../lib/packet/header.js";
 import { KernelBalancer } from "../../mux/dataplane/kernel-balancer.js";
 import { KernelTables } from "../../mux/dataplane/kernel-tables.js";
+import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { PATH_TEST_PORT } from "../../mux/routing/path-test-packets.js";
 import {
   dipItem,
@@ -106,6 +107,25 @@ describe.skipIf(!isRoot)("the MUX's XDP program (needs root)", () => {
     const own = fate(QUERY);
     takeOut(own);
     expect(bench.send(QUERY)[0]![DIP_AT]).toBe(own);
+  });
+
+  it("moves datagrams that have found a member in the moment in which it went down", () => {
+    const queries = Array.from({ length: 40 }, (_, at) => udp(newClient(at), `${VIP}:53`));
+    const { pools } = bench.mux.tables as MuxTables;
+    const put = pools.put.bind(pools);
+    let meanwhile: readonly unknown[] = [];
+    vi.spyOn(pools, "put").mockImplementation((...given) => {
+      meanwhile = queries.map(fate); // as on another processor, while the Maglev table is built
+      return put(...given);
+    });
+    const [first, ...others] = equalMembers(1, 2, 3, 4);
+    bench.change(upsert(poolItem({ ...first!, state: MEMBER_DOWN }, ...others)));
+    expect(meanwhile).toContain(1);
+    bench.elapse(100);
+    const dips = queries.map((query) =>
+      fate(query) === "for the pipeline" ? bench.send(query)[0]![DIP_AT] : fate(query),
+    );
+    expect(new Set(dips)).toEqual(new Set([2, 3, 4]));
   });
 
   /** The host of the DIP tells the MUX that it does not serve the flow of `QUERY` any more. */

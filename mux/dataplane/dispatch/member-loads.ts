@@ -165,10 +165,23 @@ export class MemberLoads {
 
   // ---- pools ----
 
-  /** Updates weights and slow start after a pool has been added or changed. */
-  putPool({ poolId, item, members: serving }: Pool, members: MemberTable): void {
+  /**
+   * Updates weights and slow start after a pool has been added or changed. Calls `moveClients` while both the former
+   * and the new members accept flows, because the kernel sends a sticky client by the hash if its member does not.
+   */
+  putPool(pool: Pool, members: MemberTable, moveClients: () => void): void {
+    const { poolId } = pool;
+    const former = [...this.#membersOf(poolId)];
+    this.#put(pool, members);
+    moveClients();
+    const serving = this.#pools.get(poolId)?.weights;
+    for (const member of former) if (serving?.has(member) !== true) this.#release(member, poolId);
+  }
+
+  #put({ poolId, item, members: serving }: Pool, members: MemberTable): void {
     const before = this.#pools.get(poolId);
-    this.#forget(poolId);
+    this.#pools.delete(poolId);
+    this.#handshakes.delete(poolId);
     if (item === null || (item.dispatch ?? item.affinitySeconds) === undefined) {
       this.#slowStart.remove(poolId);
       return;
@@ -196,7 +209,9 @@ export class MemberLoads {
   }
 
   removePool(poolId: number): void {
-    this.#forget(poolId);
+    for (const member of this.#membersOf(poolId)) this.#release(member, poolId);
+    this.#pools.delete(poolId);
+    this.#handshakes.delete(poolId);
     this.#slowStart.remove(poolId);
   }
 
@@ -230,11 +245,8 @@ export class MemberLoads {
     }
   }
 
-  #forget(poolId: number): void {
-    for (const member of this.#membersOf(poolId))
-      if (this.#get(member, LOAD.pool_id) === poolId) this.#set(member, LOAD.pool_id, 0);
-    this.#pools.delete(poolId);
-    this.#handshakes.delete(poolId);
+  #release(member: number, poolId: number): void {
+    if (this.#get(member, LOAD.pool_id) === poolId) this.#set(member, LOAD.pool_id, 0);
   }
 
   #membersOf(poolId: number): Iterable<number> {

@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { DipId, PoolId } from "../../../lib/core/brands.js";
 import type { MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
 import { mixWords } from "../../../lib/dataplane/flow-hash.js";
@@ -26,15 +26,14 @@ function tableOfTwoPools() {
     const item: MuxPoolItem = { ...usual, ...fields };
     members.putPool(item, new DipLocators(4));
     const pool = pools.put(item, members);
-    loads.putPool(pool, members);
-    table.putPool(pool);
+    loads.putPool(pool, members, () => table.putPool(pool));
   };
   for (const poolId of [1, 2]) putPool(poolId);
   const dipOf = (poolId: number, hash: number): number => {
     const member = table.memberOf(poolId, hash);
     return member === NOT_FOUND ? 0 : members.dipId(member);
   };
-  return { table, dipOf, putPool };
+  return { table, members, dipOf, putPool };
 }
 
 const clients = (count: number, seed: number, isUdp = false, ageMs = 0) =>
@@ -89,6 +88,30 @@ test.each([
   expect(found()).toEqual(new Set([3]));
   table.put(list, 1);
   expect(found()).toEqual(new Set([3]));
+});
+
+test.each([
+  ["stays", [{ dipId: 1, weight: 1, memberId: 10 }]],
+  ["leaves", []],
+])("a client has a member at every moment of a change in which its carrier %s", (_, former) => {
+  const { table, members, putPool } = tableOfTwoPools();
+  const others = [2, 3].map((dipId) => ({ dipId, weight: 1, memberId: dipId === 2 ? 20 : 10 }));
+  const known = clients(20, 1);
+  putPool(1, { members: [{ dipId: 1, weight: 1, memberId: 10 }, others[0]] });
+  table.put({ poolId: 1, dipId: 1, clients: known }, 0);
+  // The kernel reads the tables on other processors. This reads them whenever the change asks for a DIP.
+  const dipId = members.dipId.bind(members);
+  const lost: number[] = [];
+  let isReading = false;
+  vi.spyOn(members, "dipId").mockImplementation((slot) => {
+    if (isReading) return dipId(slot);
+    isReading = true;
+    lost.push(known.filter(({ hash }) => table.memberOf(1, hash) === NOT_FOUND).length);
+    isReading = false;
+    return dipId(slot);
+  });
+  putPool(1, { members: [...former, ...others] });
+  expect(new Set(lost)).toEqual(new Set([0]));
 });
 
 test("a new table waits for the end of each member's report, but not for long", () => {
