@@ -1,6 +1,5 @@
 /** Maps that take memory only from their first use on (`ON_DEMAND` in `common.h`). */
-import koffi from "koffi";
-import { checked, close, mapMemory } from "../system.js";
+import { bpf, checked, close, mapMemory } from "../system.js";
 import type { BpfMap, EntryBytes } from "./bpf.js";
 
 export interface MapOnDemand extends EntryBytes {
@@ -9,21 +8,14 @@ export interface MapOnDemand extends EntryBytes {
   readonly flags: number;
 }
 
-/** Raw bpf(2). libbpf has no function for creating a map that exists both before 0.7 and in later versions. */
-const bpf = koffi.load(null).func("long syscall(long, long, void*, long)") as (
-  number: number,
-  command: number,
-  attributes: Uint32Array,
-  bytes: number,
-) => number;
-const SYS_BPF = process.arch === "x64" ? 321 : 280;
+/** Commands of bpf(2). libbpf has no function for creating a map that exists both before 0.7 and in later versions. */
 const BPF_MAP_CREATE = 0;
 const BPF_MAP_GET_FD_BY_ID = 14;
 
 /** Creates an inner map at `index` and returns its descriptor. Blocks for an RCU grace period (some ms). */
 export function createAt(outer: BpfMap, index: number, map: MapOnDemand): number {
   const attributes = Uint32Array.of(map.kind, map.keyBytes, map.valueBytes, map.entries, map.flags);
-  const fd = checked("BPF_MAP_CREATE", bpf(SYS_BPF, BPF_MAP_CREATE, attributes, attributes.byteLength));
+  const fd = checked("BPF_MAP_CREATE", bpf(BPF_MAP_CREATE, attributes));
   try {
     outer.set(Uint32Array.of(index), Uint32Array.of(fd));
     return fd;
@@ -37,7 +29,7 @@ export function createAt(outer: BpfMap, index: number, map: MapOnDemand): number
 export function openAt(outer: BpfMap, index: number): number | null {
   const id = new Uint32Array(1);
   if (!outer.get(Uint32Array.of(index), id)) return null;
-  return checked("BPF_MAP_GET_FD_BY_ID", bpf(SYS_BPF, BPF_MAP_GET_FD_BY_ID, id, id.byteLength));
+  return checked("BPF_MAP_GET_FD_BY_ID", bpf(BPF_MAP_GET_FD_BY_ID, id));
 }
 
 /** Creates the inner map at index 0 unless it exists. */
