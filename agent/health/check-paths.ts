@@ -1,4 +1,4 @@
-/** [pure] Chooses the addresses and ports of a probe (docs/reference/health-checks.md). */
+/** [pure] Chooses the addresses and ports of a health check (docs/reference/health-checks.md). */
 import { familyOf } from "../../lib/core/address.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { HEALTH_CHECK_PROTOCOLS } from "../../lib/core/health-check-protocols.js";
@@ -11,20 +11,20 @@ export interface CheckPath {
   readonly target: IpAddress;
 }
 
-/** Maximum number of floating VIPs that one probe tries. */
+/** Maximum number of floating VIPs that one health check tries. */
 const VIPS_MAX = 4;
 
 const protocolOf = ({ protocol }: HealthCheckItem): number =>
   HEALTH_CHECK_PROTOCOLS[protocol].transport === "udp" ? PROTOCOL_UDP : PROTOCOL_TCP;
 
-/** Sources for a backend, the preferred one first. `neighbour`: see `agent/io/neighbour-sources.ts`. */
+/** Source addresses for checking a backend, preferred first. `neighbour`: see `agent/io/neighbour-sources.ts`. */
 export const sourcesOf = (address: IpAddress, neighbour: IpAddress | null): readonly IpAddress[] => [
   ...(neighbour === null ? [] : [neighbour]),
   HEALTH_CHECK_SOURCES[familyOf(address)],
 ];
 
 /**
- * Returns the paths on which a probe may succeed, the preferred one first. A port that a rule leads to is probed at the
+ * Returns the paths on which a health check may succeed, preferred first. A rule's backend port is checked at the
  * address that clients use. Any other port may be bound to a floating VIP or to the backend's own `address`.
  */
 export function pathsOf(
@@ -38,13 +38,11 @@ export function pathsOf(
   const hasOwn = same.length === 0 || same.some(({ vip }) => vip === undefined);
   const targets = [...[...vips].slice(0, VIPS_MAX), ...(hasOwn ? [address] : [])];
   const paths = targets.flatMap((target) => sources.map((source) => ({ source, target })));
-  // Silence is a success for this protocol, so a path that a firewall drops would hide a closed port.
+  // For `udpPort`, no reply means success, so a path that a firewall drops would hide a closed port.
   return check.protocol === "udpPort" ? paths.slice(0, 1) : paths;
 }
 
-/**
- * Returns the ports of a backend that the rules of all its pools lead to. A range counts as its port nearest `asked`.
- */
+/** Returns a backend's ports in the rules of all its pools. For a port range, it is the port nearest to `asked`. */
 export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: number): readonly ServedPort[] {
   const served: ServedPort[] = [];
   for (const item of items)
@@ -57,7 +55,7 @@ export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: numb
   return served;
 }
 
-/** Returns the checks that `allPorts` adds to a probe, each for one port at one address. */
+/** Returns the port checks that `allPorts` adds to a health check, each for one port at one address. */
 export function portChecksOf(
   check: HealthCheckItem,
   address: IpAddress,

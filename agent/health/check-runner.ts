@@ -1,13 +1,13 @@
 /**
- * [pure] Runs the attempts of probes. An attempt has the probe itself and then, with `allPorts`, a check of each other
- * port. It ends with one result, at the latest at the probe's timeout.
+ * [pure] Runs attempts of health checks. An attempt runs the configured check and then, with `allPorts`, a check of
+ * each other port. It ends with one result, at the latest at the health check's timeout.
  *
  *     attempt --> step --> a `PathRace` for each check --> an exchange of the `HealthChecker` for each path
  *                     `--> a command
  *
- * Linux sends one "port unreachable" per second to an address, and `udpPort` would take a suppressed one for a success.
- * Steps that may cause such errors therefore take turns at their backend, with a pause after each refusal. A step that
- * gets no turn before the timeout repeats its last result.
+ * Linux sends one "port unreachable" per second to an address, and `udpPort` would treat a suppressed one as success.
+ * Steps that may cause this error therefore run one at a time per backend, with a pause after each refusal. A step that
+ * cannot start before the timeout reuses its last result.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { HEALTH_CHECK_PROTOCOLS } from "../../lib/core/health-check-protocols.js";
@@ -18,7 +18,7 @@ import { type PathMemory, PathRace } from "./path-race.js";
 import { pathsOf, portChecksOf, sourcesOf } from "./check-paths.js";
 import type { HealthChecker, RunningExchange } from "./health-checker.js";
 
-/** Starts the command of a probe. It does not call `finished` before it has returned. */
+/** Starts the command of a health check. Never calls `finished` synchronously. */
 export type StartCommand = (
   check: HealthCheckItem,
   address: IpAddress,
@@ -31,25 +31,25 @@ export interface HealthCheckRunnerOptions {
   readonly startCommand: StartCommand;
 }
 
-/** Pause in ms after a refusal: a little more than the default of `net.ipv4.icmp_ratelimit`. */
+/** Pause in ms after a "port unreachable": a little more than the default of `net.ipv4.icmp_ratelimit`. */
 const REFUSAL_PAUSE_MS = 1_050;
 /** Maximum number of commands that run at a time, so that tenants cannot fill the server with processes. */
 const COMMANDS_MAX = 32;
-/** Interval in ms of dropping the memories of checks that have missed three of their own intervals. */
+/** Interval in ms between sweeps that delete the `Memory` of checks that have not run for three check intervals. */
 const FORGET_MS = 5_000;
 
 interface Memory extends PathMemory {
-  /** Time in ms at which the check last had a result, and until which this memory is kept. */
+  /** Time in ms of the check's last result, and time in ms at which this entry expires. */
   finishedMs: number;
   keptUntilMs: number;
-  /** Number of attempts that have succeeded. A carrier goes on to its next source address after each. */
+  /** Number of successful attempts. For an agentless backend, each success selects the next source address. */
   successes: number;
 }
 
 interface Step {
   readonly check: HealthCheckItem;
   readonly memory: Memory;
-  /** True if it waits for the turn of its attempt. */
+  /** True if the step is rate-limited: only `#giveTurns` may start it. */
   readonly needsTurn: boolean;
   running: (ReturnType<StartCommand> & { tick?(nowMs: number): void }) | null;
   outcome: HealthCheckOutcome | null;
@@ -61,7 +61,7 @@ interface Attempt {
   readonly carried: CarrierPath | null;
   deadlineMs: number;
   readonly finished: (outcome: HealthCheckOutcome) => void;
-  /** The probe itself, and after its result the checks of ports. */
+  /** The configured check, followed by the port checks, which are appended once it has a result. */
   readonly steps: [Step, ...Step[]];
 }
 
@@ -72,14 +72,14 @@ const sourceOf = ({ sources }: CarrierPath, { successes }: Memory): IpAddress =>
 const isCommand = ({ check }: Step): boolean => check.protocol === "command";
 
 export class HealthCheckRunner {
-  /** Current time in ms. Set it before each tick, and before the prober gets a packet: both may end a check. */
+  /** Current time in ms. Set it before each tick and before `HealthChecker.receive`: both may end a check. */
   nowMs = 0;
-  /** True if the last tick has found more commands to start than one. */
+  /** True if more than one command was waiting to start at the last tick. */
   hasWaitingCommands = false;
   readonly #options: HealthCheckRunnerOptions;
   readonly #attempts = new Set<Attempt>();
   readonly #memories = new Map<string, Memory>();
-  /** Time in ms at which the pause of a backend ends. */
+  /** Per backend, the time in ms at which its `REFUSAL_PAUSE_MS` ends. */
   readonly #pauses = new Map<DipId, number>();
   #forgottenMs = 0;
 
@@ -87,7 +87,7 @@ export class HealthCheckRunner {
     this.#options = options;
   }
 
-  /** Calls `finished` once, unless the runner stops before. */
+  /** Starts an attempt. Calls `finished` exactly once, unless the runner is stopped first. */
   start(check: HealthCheckItem, nowMs: number, finished: (outcome: HealthCheckOutcome) => void): void {
     this.nowMs = nowMs;
     const address = this.#options.host.addressOf(check.dipId);
@@ -109,7 +109,7 @@ export class HealthCheckRunner {
     this.#startSteps(attempt, false);
   }
 
-  /** Ends attempts at their timeout. Call it before the next ones start. */
+  /** Ends the attempts that have timed out. Call it before starting new attempts. */
   expire(): void {
     const { nowMs } = this;
     for (const attempt of this.#attempts) if (nowMs >= attempt.deadlineMs) this.#expire(attempt);
@@ -118,12 +118,12 @@ export class HealthCheckRunner {
     for (const [key, { keptUntilMs }] of this.#memories) if (nowMs > keptUntilMs) this.#memories.delete(key);
   }
 
-  /** Gives the attempts this much more time. */
+  /** Extends the deadlines of running attempts by `ms`. */
   skip(ms: number): void {
     for (const attempt of this.#attempts) attempt.deadlineMs += ms;
   }
 
-  /** Goes on with the attempts. Call it with every tick, after the due ones have started. */
+  /** Starts waiting steps and ticks running ones. Call it every tick, after starting the attempts that are due. */
   advance(): void {
     this.#giveTurns();
     for (const { steps } of this.#attempts) for (const { running } of steps) running?.tick?.(this.nowMs);
@@ -151,7 +151,7 @@ export class HealthCheckRunner {
     return { check, memory, needsTurn, running: null, outcome: null };
   }
 
-  /** Starts the checks that may run now. Those with the oldest result come first. */
+  /** Starts the rate-limited steps that may run now. Steps with the oldest result come first. */
   #giveTurns(): void {
     for (const [dipId, endMs] of this.#pauses) if (this.nowMs >= endMs) this.#pauses.delete(dipId);
     const waiting: { readonly attempt: Attempt; readonly step: Step }[] = [];
@@ -170,8 +170,8 @@ export class HealthCheckRunner {
       const { dipId } = attempt.check;
       if (isCommand(step) ? commands >= COMMANDS_MAX : busy.has(dipId)) continue;
       if (isCommand(step)) {
-        commands = COMMANDS_MAX; // a start blocks this process for up to 30 ms, so each tick has only one
-        attempt.deadlineMs = this.nowMs + attempt.check.timeoutSeconds * 1_000; // the wait is not the command's fault
+        commands = COMMANDS_MAX; // spawning blocks this process for up to 30 ms: at most one per tick
+        attempt.deadlineMs = this.nowMs + attempt.check.timeoutSeconds * 1_000; // queueing time does not count
       } else busy.add(dipId);
       this.#startSteps(attempt, true);
     }
@@ -182,7 +182,7 @@ export class HealthCheckRunner {
     const { address, carried, steps } = attempt;
     const [first] = steps;
     const all = carried ? [sourceOf(carried, first.memory)] : sourcesOf(address, host.neighbourSourceOf(address));
-    // The ports are checked from the source that the backend has admitted for the probe itself.
+    // Port checks prefer the source address from which the configured check has succeeded.
     const admitted = all.find((source) => source === first.memory.proven?.source);
     const sources = [...new Set([admitted ?? [], all].flat())];
     for (const step of steps.filter((one) => isWaiting(one) && (hasTurn || !one.needsTurn))) {
@@ -210,14 +210,14 @@ export class HealthCheckRunner {
     step.memory.finishedMs = this.nowMs;
     if (isRefusal(outcome) && HEALTH_CHECK_PROTOCOLS[step.check.protocol].transport === "udp")
       this.#pauses.set(check.dipId, this.nowMs + REFUSAL_PAUSE_MS);
-    // A closed port is worse than a wrong answer, so the ports are also checked after one.
+    // A closed port is worse than a wrong response, so the port checks also run after a wrong response.
     if (step === steps[0] && (outcome.ok || outcome.port !== "closed")) {
       const ports = portChecksOf(check, address, outcome.ok ? step.memory.proven : null);
       steps.push(...ports.map((one) => this.#stepOf(one)));
       if (this.nowMs < attempt.deadlineMs) this.#startSteps(attempt, false);
     }
     const hasFailed = steps[0].outcome?.ok === false;
-    // A failure is reported without the wait for the silence of UDP ports.
+    // Once the configured check has failed, do not wait for the slow `udpPort` checks.
     const isPending = (one: Step): boolean => one.outcome === null && !(hasFailed && one.needsTurn);
     if (isRefusal(outcome) || !steps.some(isPending)) this.#end(attempt);
   }

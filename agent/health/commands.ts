@@ -1,7 +1,7 @@
 /**
- * Runs the commands of health checks and of members. Only the host's settings define them: an object names one, and
- * adds nothing to its arguments. A command runs in the server's network, where a member's address may be another
- * tenant's backend, so it serves only the tenants that it lists.
+ * Runs the commands of health checks and of role changes. Only the host's settings define commands: an object names one
+ * and cannot add arguments. A command runs in the server's network, where a member's address may be another tenant's
+ * backend, so it runs only for the tenants that it lists.
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { CommandEnd, RunCommand } from "../../lib/runtime/node/child-command.js";
@@ -12,9 +12,9 @@ import type { StartCommand } from "./check-runner.js";
 const NOT_STARTED: ReadonlySet<number> = new Set([126, 127]);
 
 export interface HostCommands {
-  /** Name of the setting that defines them. A health check can therefore never run the command of a member. */
+  /** Setting that defines the commands. There are two, so that a health check can never run a member command. */
   readonly setting: "probeCommands" | "memberCommands";
-  /** Returns those that the settings have at this moment. */
+  /** Returns the commands in the current settings. */
   readonly commands: () => Readonly<Record<string, CommandConfig>>;
   readonly backendOf: (dipId: DipId) => Pick<DipConfig, "tenant" | "address"> | null;
   readonly run: RunCommand;
@@ -52,6 +52,6 @@ export const commandStarter =
       ({ code, reason }) => {
         if (code === 0) finished({ ok: true });
         else if (code === null || NOT_STARTED.has(code)) finished({ ok: false, reason });
-        else finished({ ok: false, reason, port: "open" }); // it says "no", like a service that answers
+        else finished({ ok: false, reason, port: "open" }); // like a service that replies with an error
       },
     );

@@ -1,6 +1,6 @@
 /**
- * What the probes of each protocol send, and how they judge the answer. A reason quotes nothing that varies
- * between answers, because each new reason is a line in the log.
+ * The request of each health check protocol, and the evaluation of its response. A failure reason quotes nothing that
+ * varies between responses, because each new reason is logged.
  */
 import { decode, type DecodedPacket, encode, RECURSION_DESIRED, type RecordType } from "dns-packet";
 import { hex } from "../../lib/core/hex.js";
@@ -22,10 +22,7 @@ import { redisReply, redisRequest } from "./redis.js";
 export interface Exchange {
   /** The datagram, or the bytes to send once the connection is open. */
   readonly request: Uint8Array;
-  /**
-   * Judges a datagram, or all bytes received so far, from the moment the connection is open. Null: the probe waits for
-   * more.
-   */
+  /** Evaluates a datagram, or all bytes received so far; first called when the connection opens. Null: needs more. */
   judge(received: Uint8Array): CheckOutcome | null;
   /** Returns the further bytes to send after a call of `judge`. */
   takeReply?(): Uint8Array;
@@ -34,7 +31,7 @@ export interface Exchange {
 const OK = { ok: true } as const;
 const failed = (reason: string): CheckOutcome => ({ ok: false, reason });
 
-/** Reason for an answer that has ended without the expected text. */
+/** Failure reason for a response that has ended without the expected text. */
 export const lackOf = (text: string): string => `the answer lacks ${JSON.stringify(text)}`;
 
 const contains = (received: Uint8Array, text: string): boolean => new TextDecoder().decode(received).includes(text);
@@ -89,9 +86,9 @@ const grpc = (check: HealthCheckItem, address: string): Exchange => ({
 });
 
 function dns({ query, queryType = "A" }: HealthCheckItem, _address: string, id: number): Exchange {
-  const question = { name: query ?? ".", type: queryType as RecordType }; // the Managers admit only types
+  const question = { name: query ?? ".", type: queryType as RecordType }; // the Managers validate the type
   return {
-    // Without a name of the operator, the server need not ask others.
+    // Without a configured `query`, recursion is not requested: any response will do.
     request: encode({ type: "query", id, flags: query === undefined ? 0 : RECURSION_DESIRED, questions: [question] }),
     judge(received) {
       const answer = decodeDns(received);
@@ -122,7 +119,7 @@ const redis: ExchangeOf = ({ expectText }, _address, _id, login) => ({
   },
 });
 
-/** `address`: that of the backend. `id`: a random number of 16 bits. */
+/** `address`: the backend's address. `id`: a random 16-bit number. */
 type ExchangeOf = (check: HealthCheckItem, address: string, id: number, login?: Login) => Exchange;
 
 export const EXCHANGES: Readonly<Record<Exclude<HealthCheckProtocol, "command">, ExchangeOf>> = {
@@ -139,7 +136,7 @@ export const EXCHANGES: Readonly<Record<Exclude<HealthCheckProtocol, "command">,
   redis,
 };
 
-/** Returns an exchange that runs to its end like the given one, and then fails. */
+/** Wraps an exchange so that it runs to completion, and then always fails with `reason`. */
 export const failing = (exchange: Exchange, reason: string): Exchange => ({
   request: exchange.request,
   judge: (received) => exchange.judge(received) && unasked(reason),

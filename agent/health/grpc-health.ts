@@ -1,7 +1,7 @@
 /**
  * [pure] One call of the gRPC health protocol, `grpc.health.v1.Health/Check`, as bytes of HTTP/2 (RFC 9113). The whole
- * request leaves at once, and the first message of the response decides. No header of the response is read, so HPACK is
- * needed only for literals.
+ * request is sent at once, and the first response message decides. Response headers are not read, so HPACK is needed
+ * only to encode literals.
  */
 import { joined } from "../../lib/core/bytes.js";
 import { type CheckOutcome, hostOf } from "../../lib/core/http-check.js";

@@ -1,12 +1,12 @@
 /**
- * [pure] Executes probes with packets of the host itself, which go to the backend's virtual NIC. A probe thus
- * has the same path as traffic, needs no address in the tenant's network, and works if tenants have the same addresses.
+ * [pure] Executes health checks with packets that the agent builds and sends to the backend's virtual NIC. A check thus
+ * takes the same path as traffic, needs no address in the tenant's network, and works if tenants' addresses overlap.
  *
  * Each exchange has its own port and connection, because a kept connection would hide that a service is draining.
  *
  *     start --> packets --> backend --> packets --> receive --> outcome
  *
- * This file has the transports: TCP, TLS and UDP. `exchanges.ts` says what a probe sends and accepts.
+ * This file has the transports: TCP, TLS and UDP. `exchanges.ts` defines what a check sends and accepts.
  */
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { joined } from "../../lib/core/bytes.js";
@@ -53,7 +53,7 @@ export interface HealthCheckerOptions {
   readonly random: Random;
   /** Sends a packet to the backend of a DIP. */
   readonly transmit: (dipId: DipId, packet: Uint8Array) => void;
-  /** `alpn`: the protocol that the backend must agree to; null: any. */
+  /** `alpn`: the ALPN protocol to offer; null: none. */
   readonly openTls: (host: string | null, alpn: string | null, events: TlsEvents) => TlsSession;
   readonly findLogin: FindLogin;
   /** See `HealthCheckHost`. */
@@ -68,7 +68,7 @@ export interface ExchangeOptions {
   readonly path: CheckPath;
   /** True resets the connection after the SYN-ACK, so that the service does not see it. */
   readonly isSynOnly: boolean;
-  /** Ports of the path's source. Default: `HEALTH_CHECK_PORTS`. */
+  /** Range from which the source port is chosen. Default: `HEALTH_CHECK_PORTS`. */
   readonly ports?: PortRun | undefined;
 }
 
@@ -94,7 +94,7 @@ interface Attempt {
   failure: string | null;
 }
 
-/** Time in ms without "port unreachable" after which a UDP port counts as open. A kernel sends it at once. */
+/** Time in ms without "port unreachable" after which a UDP port counts as open. Kernels send that error at once. */
 const SILENCE_MS = 200;
 
 export const CLOSED_WITHOUT_ANSWER = "closed without an answer";
@@ -110,7 +110,7 @@ export const REJECTED_SYN: HealthCheckOutcome = {
 const PROHIBITED = { 4: [9, 10, 13], 6: [1, 5, 6] };
 const FRAGMENTATION_NEEDED = 4;
 
-/** Returns what an ICMP message means for the probe that it quotes; null: nothing. */
+/** Returns the outcome of the health check whose packet an ICMP error quotes; null: ignore the message. */
 function outcomeOfError(header: PacketHeader, isTcp: boolean): HealthCheckOutcome | null {
   const { family, icmpType, icmpCode } = header;
   if (isPortUnreachable(header))
@@ -125,10 +125,10 @@ export class HealthChecker {
   readonly #attempts = new Map<number, Attempt>();
   readonly #header = createPacketHeader();
   readonly #quoted = createPacketHeader();
-  /** Connections of probes that have their result, and that their services have not closed yet, by port. */
+  /** Connections of finished checks that the backend has not closed yet, by source port. */
   readonly #closing = new Map<number, { readonly check: HealthCheckItem; readonly tcp: TcpAttempt }>();
   #nextPort: number;
-  /** Ports of the latest probe of a carried backend. */
+  /** Source port range of the latest check of an agentless backend. */
   #ports: PortRun = HEALTH_CHECK_PORTS;
   #nowMs = 0;
 
@@ -142,7 +142,7 @@ export class HealthChecker {
     return this.#attempts.size + this.#closing.size > 0;
   }
 
-  /** Calls `finished` at most once, and not before it has returned. */
+  /** Starts an exchange. Calls `finished` at most once, and never synchronously. */
   start(options: ExchangeOptions, nowMs: number, finished: (outcome: HealthCheckOutcome) => void): RunningExchange {
     const { random, transmit, openTls, findLogin } = this.#options;
     const { check, address, isSynOnly, ports = HEALTH_CHECK_PORTS } = options;
@@ -206,7 +206,7 @@ export class HealthChecker {
     };
   }
 
-  /** Handles a packet that the backend of `dipId` sent to a source address of probes. */
+  /** Handles a packet that the backend of `dipId` sent to a source address of health checks. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     const header = this.#header;
     this.#nowMs = nowMs;
@@ -240,7 +240,7 @@ export class HealthChecker {
     }
   }
 
-  /** Leaves this much time out of the silence of UDP ports. */
+  /** Extends the wait of running `udpPort` checks (`SILENCE_MS`) by `ms`. */
   skip(ms: number): void {
     for (const current of this.#attempts.values()) current.startMs += ms;
   }
@@ -266,7 +266,7 @@ export class HealthChecker {
       else if (tcp.state !== "closing") this.#closing.delete(port);
       return;
     }
-    // Other ports of a neighbour source belong to hairpin flows, which may outlive their NAT entries.
+    // Reset only health check ports: hairpin flows use other ports of this address, and may outlive their NAT entries.
     if (!isInRun(HEALTH_CHECK_PORTS, port) && !isInRun(this.#ports, port)) return;
     const reset = isFragment(header.fragment) ? null : resetOf(view, header);
     if (reset !== null) this.#options.transmit(dipId as DipId, reset);
@@ -303,7 +303,7 @@ export class HealthChecker {
       return;
     }
     if (tcp.state !== "closed") return;
-    // The session returns decrypted bytes one event-loop turn after they arrived, and fails after the last ones.
+    // TLS delivers decrypted bytes one event-loop turn later, so let it report the close after its last bytes.
     if (tls !== null) tls.closed();
     else this.#end(current, unfinished(current, CLOSED_WITHOUT_ANSWER));
   }
@@ -318,7 +318,7 @@ export class HealthChecker {
     if (outcome !== null) current.finished(outcome);
   }
 
-  /** Null: all are in use. */
+  /** Returns an unused source port, or null if all are in use. */
   #freePort(ports: PortRun): number | null {
     if (ports !== HEALTH_CHECK_PORTS) this.#ports = ports;
     for (let left = ports.count; left > 0; left--) {
@@ -333,10 +333,10 @@ const receivedBy = ({ tcp, tls, plain }: Attempt): Uint8Array => (tls === null &
 
 const answered = (outcome: CheckOutcome): HealthCheckOutcome => (outcome.ok ? outcome : { ...outcome, port: "open" });
 
-/** Failure of a connection that has ended before its answer could be judged. */
+/** Outcome for a connection that has ended before its response could be evaluated. */
 function unfinished(current: Attempt, reason: string): HealthCheckOutcome {
   const { protocol, expectText } = current.check;
-  // These protocols know where an answer ends.
+  // MySQL and Redis frame their responses, so this response is incomplete rather than a negative one.
   if (HEALTH_CHECK_PROTOCOLS[protocol].uses.includes("login")) return answered(unasked(reason));
   const lacksText = expectText !== undefined && receivedBy(current).length > 0;
   return { ok: false, reason: lacksText ? lackOf(expectText) : reason, port: "open" };

@@ -1,5 +1,5 @@
 /**
- * Health of this host's members (Ananta §3.4.3): probes its own backends, and reports the results to the Managers.
+ * Health of this host's members (Ananta §3.4.3): checks the local backends, and reports the results to the Managers.
  *
  *     tables (probe items) --> monitor --due--> runner --packets--> backends
  *                                 ^---outcome------'                   |
@@ -31,31 +31,31 @@ export interface HealthOptions {
   readonly host: HealthCheckHost;
   /** Sends a report to the Managers. `whole`: `members` has all members, else only changed ones. */
   readonly report: (members: readonly MemberHealth[], whole: boolean) => void;
-  /** Gets all members with a verdict, whenever one of them has changed. */
+  /** Called with all members that have a verdict, whenever any verdict changes. */
   readonly changed?: (members: readonly MemberHealth[]) => void;
   readonly openTls?: HealthCheckerOptions["openTls"];
   /** Default: this host has no commands. */
   readonly startCommand?: StartCommand;
   readonly startMemberCommand?: StartHostCommand;
-  /** Default: no pool has one active member. */
+  /** Default: no pool has `singleActive`. */
   readonly gates?: MemberGates;
   /** Default: this host has no logins. */
   readonly findLogin?: FindLogin;
 }
 
-/** Interval in ms of whole reports. They replace reports that were lost with a stream or a leader. */
+/** Interval in ms between full reports. They make up for reports lost when a stream broke or the leader changed. */
 const WHOLE_REPORT_MS = 5_000;
 
-/** Pause in ms between two ticks from which this process has been late. While checks run, it is at most `TICKER_MS`. */
+/** Gap in ms between ticks that means this process has stalled. While checks run, ticks are `TICKER_MS` apart. */
 const LATE_MS = 3 * TICKER_MS;
 
-/** Interval in ms of checking whether former members still have flows. */
+/** Interval in ms for checking whether members that have left their pool still have flows. */
 const FORMER_CHECK_MS = 10_000;
 
 /** Maximum number of packets that wait for room in a batch: a FIN and two resets for each port of a check. */
 const UNSENT_MAX = 3 * HEALTH_CHECK_PORTS.count;
 
-/** Maximum number of remembered changes, of all members and in one answer. */
+/** Maximum number of health changes kept for all members, and returned for one backend. */
 const CHANGES_MAX = 1_000;
 const CHANGES_OF_ONE_MAX = 20;
 
@@ -67,7 +67,7 @@ export interface HealthHistoryEntry {
   readonly reason: string;
 }
 
-/** Probe of one TCP port. An unanswered SYN is repeated once, after a second. */
+/** Health check of one TCP port. The timeout allows for one SYN retransmission, after a second. */
 const PORT_CHECK: Omit<HealthCheckItem, "dipId" | "port"> = {
   kind: "probe",
   protocol: "tcp",
@@ -79,7 +79,7 @@ const PORT_CHECK: Omit<HealthCheckItem, "dipId" | "port"> = {
 };
 
 export class Health {
-  /** True if the server has booted since the last agent ran. Set it before the first probes. */
+  /** True if the server has rebooted since the previous agent ran. Set it before the first health checks. */
   hasBooted = false;
   readonly roles: MemberRoles;
   readonly #options: HealthOptions;
@@ -87,7 +87,7 @@ export class Health {
   readonly #checker: HealthChecker;
   readonly #runner: HealthCheckRunner;
   readonly #batch = new PacketBatch({ packets: 256 });
-  /** Packets of checks, oldest first. Many checks may end at once, and a backend does not ask for a lost reset. */
+  /** Queue of packets to send. Many checks may end at once, and nothing would retransmit a dropped reset. */
   readonly #unsent: { readonly dipId: DipId; readonly packet: Uint8Array }[] = [];
   #version = -1;
   #hasView = false;
@@ -127,27 +127,27 @@ export class Health {
     return this.#monitor.states();
   }
 
-  /** True while a member waits for its first probe after a boot. */
+  /** True while a member waits for its first health check result after a reboot. */
   get hasPending(): boolean {
     return this.hasBooted && this.#monitor.hasPending;
   }
 
-  /** True while ticks must not slow down, because each starts one command. */
+  /** True while commands wait to start. Ticks must not slow down then, because each tick starts only one. */
   get needsTicks(): boolean {
     return this.#runner.hasWaitingCommands;
   }
 
-  /** Time in ms before which `tick` has no probe to start or to watch. */
+  /** Time in ms before which `tick` has no health check to start or advance. */
   get dueMs(): number {
     return this.#checks.size > 0 || this.#checker.isBusy || this.#unsent.length > 0 ? 0 : this.#monitor.dueMs;
   }
 
-  /** Call it when a view of the Managers is in force. Probes that come later are those of new members. */
+  /** Call it once the Managers' view has been applied. Health checks added after that belong to new members. */
   viewArrived(): void {
     this.#hasView = true;
   }
 
-  /** Takes over the probes in the tables. */
+  /** Passes the health checks in the data plane's tables to the monitor, if they have changed. */
   followHealthChecks(nowMs: number): void {
     const { host, changed } = this.#options;
     if (host.healthChecksVersion() === this.#version) return;
@@ -162,9 +162,7 @@ export class Health {
     changed?.(this.#monitor.states());
   }
 
-  /**
-   * Starts the probes that are due. Call it every few tens of milliseconds. Packets of probes are appended to `out`.
-   */
+  /** Starts due health checks, and appends their packets to `out`. Call it every few tens of milliseconds. */
   tick(nowMs: number, out: PacketBatch): void {
     this.#skipOwnDelay(nowMs);
     this.followHealthChecks(nowMs);
@@ -186,7 +184,7 @@ export class Health {
     this.#flush(nowMs, out);
   }
 
-  /** Running checks get back the time in which this process was late: their answers may be waiting to be read. */
+  /** Extends deadlines by the time for which this process has stalled: responses may be waiting to be read. */
   #skipOwnDelay(nowMs: number): void {
     const pauseMs = nowMs - this.#tickedMs;
     this.#tickedMs = nowMs;
@@ -194,7 +192,7 @@ export class Health {
       for (const part of [this.#monitor, this.#runner, this.#checker, this.roles]) part.skip(pauseMs - TICKER_MS);
   }
 
-  /** Handles a packet of a backend to the host itself. */
+  /** Handles a packet that a backend sent to the host itself. */
   receive(batch: PacketBatch, index: number, dipId: number, nowMs: number): void {
     this.#runner.nowMs = nowMs;
     this.#checker.receive(batch, index, dipId, nowMs);
@@ -206,15 +204,13 @@ export class Health {
     this.#flush(nowMs, out);
   }
 
-  /**
-   * Sends a whole report. Call it when another stream becomes the active one, because its replica knows no states yet.
-   */
+  /** Sends a full report. Call it after switching to another Manager replica, which has no health states yet. */
   reportAll(nowMs: number): void {
     this.#wholeMs = nowMs;
     this.#options.report(this.#monitor.states(), true);
   }
 
-  /** Opens a TCP connection to a port of a backend, and resets it. `served`: the ports that rules lead to. */
+  /** Opens a TCP connection to a port of a backend, and ends it. `served`: the backend ports of the rules. */
   async checkPort(dipId: DipId, port: number, served: readonly ServedPort[], nowMs: number): Promise<PortAnswer> {
     const { host } = this.#options;
     if (host.addressOf(dipId) === null) return "silent";
@@ -250,7 +246,7 @@ export class Health {
     for (const end of this.#checks) end({ ok: false, reason: "the agent stops" });
   }
 
-  /** A port that fails for the host, too, brings the member's next probe forward. */
+  /** Tests a port at which a client's connection has failed. If it is not open, the next health check runs early. */
   async #checkAfterClient(check: PortCheck, nowMs: number): Promise<void> {
     const { poolId, endpoint } = check;
     const { dipId, dipPort } = endpoint;
@@ -259,7 +255,7 @@ export class Health {
     check.done(answer, this.#runner.nowMs);
   }
 
-  /** A failure with `allPorts` may be that of another port. */
+  /** Tells the data plane whether the checked TCP port is open. With `allPorts`, a failure may be another port's. */
   #notePort({ protocol, dipId, port, allPorts, served = [] }: HealthCheckItem, outcome: HealthCheckOutcome): void {
     const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
     const found = outcome.ok
@@ -271,19 +267,19 @@ export class Health {
       this.#options.host.portChecked(dipId, port, found === "open", this.#runner.nowMs);
   }
 
-  /** Probes former members for as long as they have flows of datagrams, which leave them when they are dead. */
+  /** Keeps checking removed members while they have datagram flows, so that these flows move if the backend dies. */
   #followFormer(nowMs: number): void {
     const { host } = this.#options;
     const monitor = this.#monitor;
     for (const dipId of monitor.takeFailedFormer()) host.backendFailed(dipId, nowMs);
     if (nowMs < this.#formerCheckMs) return;
     const ages = monitor.hasFormer ? host.oldestDatagramFlows(nowMs) : null;
-    // Some flows begin after the removal, until all MUXes use it.
+    // Flows may still start shortly after the removal, until all MUXes have applied it.
     monitor.keepFormer((dipId, removedMs) => nowMs - (ages?.get(dipId) ?? -Infinity) < removedMs + FORMER_CHECK_MS);
     this.#formerCheckMs = monitor.hasFormer ? nowMs + FORMER_CHECK_MS : Infinity;
   }
 
-  /** Call it before any verdict leaves, because the role of a member may replace it. */
+  /** Call it before reporting verdicts, because a member's role may override its verdict. */
   #followRoles(nowMs: number): void {
     this.roles.follow(nowMs, this.hasBooted && !this.#hasView);
   }

@@ -8,11 +8,11 @@ import type { StartCommand } from "./check-runner.js";
 type Defined = Pick<AgentConfig, "probeCommands" | "memberCommands" | "probeLogins">;
 
 export interface HostSettings {
-  /** Returns the commands and logins that the settings have at this moment. Default: those of the start. */
+  /** Returns the currently configured commands and logins. Default: the settings at startup. */
   readonly settings?: () => Defined;
   /** Reads the password of a login. Default: this host has no files. */
   readonly readFile?: (path: string) => string;
-  /** Keeps the open files of the process from the commands that it starts. */
+  /** Sets close-on-exec on the open files of this process, so that commands do not inherit them. */
   readonly hideFiles?: () => void;
   /** Default: commands are child processes. */
   readonly runCommand?: RunCommand;

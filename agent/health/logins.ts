@@ -1,6 +1,6 @@
 /**
  * Users and passwords of health checks. Only the host's settings define them, so an object names a login and never
- * shows its password. The checked port learns the password, so a login serves only the tenants that it lists.
+ * shows its password. The checked service gets the password, so a login is used only for the tenants that it lists.
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { LoginConfig } from "../config.js";
@@ -15,7 +15,7 @@ export type FindLogin = (name: string, dipId: DipId) => Login | string;
 
 const PASSWORD_LENGTH_MAX = 1_024;
 
-/** `logins` returns those that the settings have at this moment. The file is read for each check, so it may change. */
+/** `logins` returns the currently configured logins. The password file is read for each check, so it may change. */
 export function loginFinder(
   logins: () => Readonly<Record<string, LoginConfig>>,
   tenantOf: (dipId: DipId) => string,

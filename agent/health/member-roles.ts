@@ -1,6 +1,6 @@
 /**
- * Runs the `commands` of pools for this host's members (`role-changes.ts`), and collects what the Managers and the disk
- * must learn of them. It needs only the gates' terms, so it also works without Managers.
+ * Runs the `commands` of pools for this host's members (`role-changes.ts`), and collects the state to report to the
+ * Managers and to persist. It needs only each pool's term (epoch and active member), so it also works without Managers.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { GateCommands, HostGateItem } from "../../lib/dataplane/host-items.js";
@@ -11,11 +11,11 @@ import type { StartHostCommand } from "./commands.js";
 import { type HealthMonitor, keyOf, type MemberName } from "./monitor.js";
 import { type CommandResult, type Role, RoleChanges, type RoleFacts } from "./role-changes.js";
 
-/** Time in ms after a boot in which no member is promoted. The stored term may be over, which MUXes say by then. */
+/** Time in ms after a reboot without promotions. If the persisted term is outdated, MUXes report that in this time. */
 const BOOT_WAIT_MS = 5_000;
-/** Time in ms beyond the limit of `demote` after which a host ends a handover itself: the Managers must be gone. */
+/** Time in ms beyond the timeout of `demote` after which a host ends a handover itself: the Managers must be down. */
 const HANDOVER_MARGIN_MS = 10_000;
-/** Number of a member's runs that reports repeat. Older ones miss the history if the Managers were away. */
+/** Number of command runs per member that each report repeats. A long Manager outage loses older ones. */
 const RUNS_KEPT = 8;
 
 export interface KeptRole extends MemberName, Role {}
@@ -35,7 +35,7 @@ interface Member {
   gate: CommandGate;
   readonly changes: RoleChanges;
   readonly runs: EndedRun[];
-  /** Time in ms before which it is not promoted. */
+  /** Time in ms before which the member is not promoted. */
   readonly notBeforeMs: number;
   /** Epoch of the handover that is under way, and the time in ms at which this host learnt of it. */
   handover: { readonly epoch: number; sinceMs: number } | null;
@@ -43,7 +43,7 @@ interface Member {
 }
 
 export class MemberRoles {
-  /** Number of runs that have ended. */
+  /** Number of command runs that have ended. */
   runCount = 0;
   readonly #options: MemberRolesOptions;
   readonly #members = new Map<string, Member>();
@@ -59,14 +59,14 @@ export class MemberRoles {
     return this.#all.some(({ changes }) => changes.isBusy);
   }
 
-  /** Roles for the disk. */
+  /** Roles to persist for the next agent process. */
   get settled(): readonly KeptRole[] {
     return this.#all.flatMap(({ gate: { poolId, dipId }, changes: { settled } }) =>
       settled === null ? [] : { poolId, dipId, ...settled },
     );
   }
 
-  /** The latest runs of each member, in the order of their ends, as far as a report has room. */
+  /** The members' latest command runs, in the order in which they ended, limited to what fits into a report. */
   get runs(): readonly EndedRun[] {
     return this.#all
       .flatMap(({ runs }) => runs)
@@ -74,7 +74,7 @@ export class MemberRoles {
       .slice(-REPORTED_RUNS_MAX);
   }
 
-  /** Terms that wait for a handover, and for which no other member of this host holds the active role. */
+  /** Terms whose handover need not wait for this host: no local member but the new active one may hold the role. */
   get released(): readonly PoolTerm[] {
     const waiting = this.#all.filter(({ gate }) => gate.active.waiting);
     const isHeld = (poolId: PoolId): boolean =>
@@ -87,7 +87,7 @@ export class MemberRoles {
     return [...this.#members.values()];
   }
 
-  /** Takes over the roles of a former process on the same boot. Call it before the stored rules are put in force. */
+  /** Adopts the roles of a previous agent process since the same boot. Call it before applying the persisted rules. */
   inherit(roles: readonly KeptRole[]): void {
     this.#inherited = new Map(roles.map(({ poolId, dipId, ...role }) => [keyOf({ poolId, dipId }), role]));
     for (const { poolId, dipId, role } of roles) this.#options.gates.setPromoted(poolId, dipId, role === "active");
@@ -100,7 +100,7 @@ export class MemberRoles {
     }
   }
 
-  /** `isAfterBoot`: the gates are the first ones since the server has booted. */
+  /** Advances the role changes of all members. `isAfterBoot`: no view has arrived since the server rebooted. */
   follow(nowMs: number, isAfterBoot: boolean): void {
     const { gates, monitor } = this.#options;
     this.#nowMs = nowMs;
@@ -114,7 +114,7 @@ export class MemberRoles {
     }
   }
 
-  /** Kills the commands that run. The next process repeats them. */
+  /** Kills the running commands. The next agent process runs them again. */
   stop(): void {
     for (const { cancel } of this.#members.values()) cancel?.();
   }
@@ -179,7 +179,7 @@ export class MemberRoles {
   #start(member: Member, command: string, { role, epoch, activeId }: Role, ended: (result: CommandResult) => void) {
     const { log, startCommand } = this.#options;
     const { poolId, dipId, commands } = member.gate;
-    // A member that gives up its role because it has failed knows no successor yet.
+    // A member that is demoted because it has failed has no successor yet.
     const active = role === "standby" && activeId === dipId ? undefined : commands.members.find(isOf(activeId));
     const variables = {
       ANANTA_MEMBER_PORT: `${commands.port}`,

@@ -1,26 +1,25 @@
 /**
- * [pure] Health state of each probed member. It decides when probes start and what their results mean (Ananta §3.4.3).
+ * [pure] Health state of each checked member. It schedules health checks and evaluates their results (Ananta §3.4.3).
  *
  *     no verdict --first result--> healthy --unhealthyThreshold failures in a row--> unhealthy
  *                                          <--healthyThreshold successes in a row--
  *
- * (M1) The first probe of a member starts at once. The second comes up to a second early, which spreads the members.
- *      Later ones start exactly `intervalSeconds` apart. Probes never overlap. A port that refuses clients brings
- *      one probe in an interval forward, unless the last one has failed already.
+ * (M1) A member's first check starts at once. The second comes up to a second early, which spreads the members in time.
+ *      Later ones start exactly `intervalSeconds` apart. Checks never overlap. If a port refuses clients, one check per
+ *      interval runs early, unless the last check has failed already.
  * (M2) Only consecutive results count: a success ends a series of failures, and a failure ends a series of successes.
- * (M3) Late results do not count: the attempt has timed out, or the probe was changed.
- * (M4) The first result of a probe decides, except that a member that may be up needs `unhealthyThreshold` failures:
- *      after a change of its probe, and after a restart of the agent.
- * (M5) What is known about the port of an unhealthy member changes after `unhealthyThreshold` equal results in a row.
- * (M6) A new member that needs only one success, and answers HTTP with "not yet", is asked again soon. Its service may
- *      hear of the same change a moment later than the agent, as kube-proxy does of a node's first pod.
+ * (M3) Late results do not count: the attempt has timed out, or the check's settings have changed.
+ * (M4) The first result of a check decides, except that a member that may be up needs `unhealthyThreshold` failures:
+ *      after a change of the check's settings, and after a restart of the agent.
+ * (M5) An unhealthy member's kind of failure changes only after `unhealthyThreshold` equal results in a row.
+ * (M6) A new member that needs only one success, and fails its HTTP check with a response, is rechecked soon. Its
+ *      service may see the same change a moment later than the agent, as kube-proxy does with a node's first pod.
  *
- * A member that has left its pool keeps its flows. Its probe goes on as a *former* one, until it fails or those flows
- * have ended. The Managers do not hear of it.
+ * A member that has left its pool keeps its flows. Its check continues as a *former* check, until it fails or those
+ * flows have ended. Its results are not reported to the Managers.
  *
- * Only probes decide. Traffic does not, because a UDP service need not answer every datagram, and because clients could
- * otherwise remove a member from its pool. To check a UDP service by its replies, configure a probe with `protocol:
- * udp`.
+ * Only health checks decide. Traffic does not, because a UDP service need not answer every datagram, and because
+ * clients could otherwise remove a member from its pool. To check a UDP service by its replies, use `protocol: udp`.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import type { Random } from "../../lib/core/random.js";
@@ -30,9 +29,9 @@ import { type BadVerdict, NOT_CHECKED, type HealthVerdict } from "../../lib/data
 export type HealthCheckOutcome =
   | { readonly ok: true }
   /**
-   * `reason` is for operators. `port` is "open" if the service took the connection or answered the datagram, and
-   * "closed" after a reset to the SYN or "port unreachable". Absent: nothing is known. `isUnasked`: as in
-   * `CheckOutcome`; such a member must not count as a standby.
+   * `reason` is for operators. `port` is "open" if the service accepted the connection or answered the datagram,
+   * "closed" after a reset to the SYN or "port unreachable", and absent if unknown. `isUnasked`: see `CheckOutcome`;
+   * a member with this flag must not count as a standby.
    */
   | { readonly ok: false; readonly reason: string; readonly port?: "open" | "closed"; readonly isUnasked?: true };
 
@@ -57,30 +56,30 @@ export interface MemberHealth extends MemberName {
 export type ShownVerdict = Pick<MemberHealth, "verdict" | "reason">;
 
 export interface CheckResult {
-  /** False if the member has no probe, as in a pool that no rule leads to. It then passes. */
+  /** False if the member has no health check, as in a pool that no rule uses. The member then counts as passing. */
   readonly isRunning: boolean;
-  /** Null: the Managers have one from an earlier agent. */
+  /** Null: no verdict yet; the Managers may have one from a previous agent process. */
   readonly verdict: HealthVerdict | null;
-  /** Reason of the latest failure that has counted. */
+  /** Reason of the latest failure, except failures that (M4) tolerates. */
   readonly reason: string;
-  /** Outcome of the latest probe; null: there was none since `recheck`. */
+  /** Outcome of the latest check; null: none has ended since `recheck`. */
   readonly last: "success" | "failure" | null;
 }
 
 /**
- * Past of a member that is new to the monitor. It has joined its pool; or the Managers have a verdict from an earlier
- * agent; or they may have one from before the server booted, which is void.
+ * Why the monitor sees a member for the first time. "new": it has joined its pool. "inherited": the Managers have a
+ * verdict from a previous agent process. "booted": the server has rebooted, so any verdict of the Managers is invalid.
  */
 export type MemberOrigin = "new" | "inherited" | "booted";
 
 interface Member {
   check: HealthCheckItem;
   nextMs: number;
-  /** Time in ms before which no probe is brought forward. */
+  /** Time in ms before which `checkNow` has no effect. */
   earliestMs: number;
-  /** Time in ms until which (M6) applies; 0: it does not. */
+  /** Time in ms until which a failed check is repeated early (M6); 0: never. */
   eagerUntilMs: number;
-  /** Number of the current attempt and its timeout in ms; 0: no attempt. */
+  /** Number of the running attempt (0: none), and its deadline in ms. */
   attempt: number;
   deadlineMs: number;
   /** Number of consecutive results of the same kind: positive for successes, negative for failures. */
@@ -88,21 +87,21 @@ interface Member {
   /** Kind of the latest failure, and the number of consecutive ones of this kind. */
   failure: BadVerdict;
   sameFailures: number;
-  /** Null: there is none to report. */
+  /** Null: no verdict to report yet. */
   verdict: HealthVerdict | null;
   isInherited: boolean;
-  /** True until the present probe has a result. */
+  /** True until the check has a result since it was added, changed or restarted. */
   isFirst: boolean;
   failureReason: string;
   /** Reported in place of `verdict`, see `show`. */
   shown: ShownVerdict | null;
   reported: string;
-  /** Time in ms at which the probe was removed; null: it is in force. */
+  /** Time in ms at which the member left its pool; null: it is still in the pool. */
   removedMs: number | null;
 }
 
 const SECOND_MS = 1_000;
-/** Interval and duration in ms of (M6). kube-proxy may put off a change for a second. */
+/** Interval and duration in ms of the early rechecks of (M6). kube-proxy may delay a change for a second. */
 const EAGER = { intervalMs: 50, forMs: 2_000 };
 /** Maximum number of attempts that start with one call of `due`, so that their packets fit into one batch. */
 const STARTS_MAX = 64;
@@ -142,10 +141,7 @@ export class HealthMonitor {
     return false;
   }
 
-  /**
-   * Replaces the probes of this host. Unchanged probes continue. A changed one starts again, and its member keeps the
-   * last state.
-   */
+  /** Replaces this host's checks. Unchanged ones continue. A changed one restarts, and its member keeps its verdict. */
   setChecks(checks: readonly HealthCheckItem[], nowMs: number, origin: MemberOrigin = "new"): void {
     const wanted = new Map(checks.map((check) => [keyOf(check), check]));
     for (const [key, member] of this.#members) if (!wanted.has(key)) member.removedMs ??= nowMs;
@@ -159,15 +155,15 @@ export class HealthMonitor {
     }
   }
 
-  /** Ends former probes, except those of backends that have a flow from before `removedMs`. */
+  /** Deletes the checks of removed members, unless the backend has a flow from before `removedMs`. */
   keepFormer(hasFlowFrom: (dipId: DipId, removedMs: number) => boolean): void {
     for (const [key, { check, removedMs }] of this.#members)
       if (removedMs !== null && !hasFlowFrom(check.dipId, removedMs)) this.#members.delete(key);
   }
 
   /**
-   * Ends the former probes of backends that fail all of them, and returns these backends. One that has left two pools
-   * may still serve the flows of the second.
+   * Deletes the checks of removed members whose backend fails all of those checks, and returns these backends. A
+   * backend that has left two pools, and fails only one check, may still serve the other pool's flows.
    */
   takeFailedFormer(): readonly DipId[] {
     const former = [...this.#members].filter(([, { removedMs }]) => removedMs !== null);
@@ -185,11 +181,11 @@ export class HealthMonitor {
       if (member.attempt !== 0 || nowMs < member.nextMs || starts.length === STARTS_MAX) continue;
       const { check } = member;
       member.attempt = ++this.#attempts;
-      // A command may wait for its turn, so the runner ends it.
+      // A command may be queued first, so `HealthCheckRunner` enforces its timeout.
       member.deadlineMs = check.protocol === "command" ? Infinity : nowMs + check.timeoutSeconds * SECOND_MS;
       const intervalMs = check.intervalSeconds * SECOND_MS;
       member.nextMs += intervalMs; // (M1): counted from when it was due, so that delays do not add up
-      // after a pause of the process there is no burst of probes
+      // After a stall of the process, skip the missed checks instead of running them in a burst.
       if (member.nextMs <= nowMs) member.nextMs = nowMs + intervalMs;
       if (member.isFirst) member.nextMs -= this.#random.below(Math.min(SECOND_MS, intervalMs / 2));
       starts.push({ check, attempt: member.attempt });
@@ -197,12 +193,12 @@ export class HealthMonitor {
     return starts;
   }
 
-  /** Gives running attempts this much more time. */
+  /** Extends the deadlines of running attempts by `ms`. */
   skip(ms: number): void {
     for (const member of this.#members.values()) member.deadlineMs += ms;
   }
 
-  /** (M1) */
+  /** Runs the member's next check early: at most once per interval, and not after a failure (M1). */
   checkNow(which: MemberName, nowMs: number): void {
     const member = this.#members.get(keyOf(which));
     if (member === undefined || member.run < 0 || member.attempt !== 0 || nowMs < member.earliestMs) return;
@@ -210,7 +206,7 @@ export class HealthMonitor {
     member.earliestMs = nowMs + member.check.intervalSeconds * SECOND_MS;
   }
 
-  /** Probes the member at once, as after a change of its probe. */
+  /** Restarts the member's check at once, as after a change of its settings. */
   recheck(which: MemberName, nowMs: number): void {
     const member = this.#members.get(keyOf(which));
     if (member !== undefined) restart(member, nowMs);
@@ -223,7 +219,7 @@ export class HealthMonitor {
     return { isRunning: true, verdict, reason, last: run === 0 ? null : run > 0 ? "success" : "failure" };
   }
 
-  /** Reports this in place of the member's verdict; null ends that. */
+  /** Overrides the verdict that is reported for the member; null removes the override. */
   show(which: MemberName, shown: ShownVerdict | null): void {
     const member = this.#members.get(keyOf(which));
     if (member !== undefined) member.shown = shown;

@@ -1,10 +1,10 @@
 /**
- * The health check of MySQL and MariaDB. It takes the login to its end, because a server blocks an address after 100
- * connections that end before (`max_connect_errors`). A refused login does not count.
+ * The health check of MySQL and MariaDB. It completes the login, because a server blocks an address after 100 aborted
+ * handshakes (`max_connect_errors`). A refused login does not count as one.
  *
  *     greeting --> login --> [another plugin --> its answer] --> [RSA key --> password] --> OK --> quit, or an error
  *
- * Without a login of the operator, each verdict of the server shows that it runs.
+ * If no login is configured, the check passes whether the server accepts or refuses: both show that it runs.
  * Source: https://dev.mysql.com/doc/dev/mysql-server/latest/page_protocol_connection_phase.html
  */
 import { createHash, publicEncrypt } from "node:crypto";
@@ -13,7 +13,7 @@ import type { Login } from "./logins.js";
 
 const DEFAULT_USER = "ananta";
 const HEADER_BYTES = 4;
-/** No packet of a login is longer. The first bytes of a text protocol read as a much greater length. */
+/** Maximum length of a login packet. The first bytes of a text protocol decode as a much greater length. */
 const PACKET_BYTES_MAX = 4_096;
 const SALT_BYTES = 20;
 
@@ -27,7 +27,7 @@ const [NATIVE, SHA2] = ["mysql_native_password", "caching_sha2_password"];
 /** Messages of caching_sha2_password. */
 const [ASK_FOR_KEY, WAS_CACHED, NEEDS_PASSWORD] = [2, 3, 4];
 
-/** The server's own texts have addresses and numbers that vary. */
+/** Fixed texts for error codes, because the server's own messages contain addresses and numbers that vary. */
 const ERRORS: Readonly<Record<number, string>> = {
   1040: "too many connections",
   1045: "access denied",
@@ -80,7 +80,7 @@ export class MysqlLogin {
     return Buffer.concat(this.#replies.splice(0));
   }
 
-  /** Returns the next packet to send, or the result. Null: the server sends another packet. */
+  /** Returns the next packet to send, or the result. Null: wait for another packet from the server. */
   #answer(packet: Buffer): Uint8Array | CheckOutcome | null {
     const [kind, step] = packet;
     if (kind === ERROR && packet.length >= 3) return this.#refused(packet.readUInt16LE(1));
@@ -111,7 +111,7 @@ export class MysqlLogin {
     return Buffer.concat([fixed, terminated(user), Uint8Array.of(proof.length), proof, terminated(this.#plugin)]);
   }
 
-  /** Empty without a password, and for other plugins. */
+  /** Returns the scrambled password. Empty without a password, and for unsupported authentication plugins. */
   #proof(): Uint8Array {
     const password = Buffer.from(this.#login?.password ?? "");
     if (password.length === 0 || ![NATIVE, SHA2].includes(this.#plugin)) return new Uint8Array(0);

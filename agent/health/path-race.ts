@@ -1,20 +1,20 @@
 /**
- * [pure] One probe over several paths, of which a firewall or an access list may admit only one. It succeeds when any
- * path does. As in Happy Eyeballs (RFC 8305), the path that succeeded last has a head start:
+ * [pure] Runs one health check over several paths (source and target address), because a firewall may admit only one.
+ * It succeeds when any path does. As in Happy Eyeballs (RFC 8305), the path that succeeded last has a head start:
  *
- * - While it succeeds, no other path is used.
- * - The others start when it fails, or when the backend has not answered on it after `HEAD_START_MS`.
- * - After it has failed, those on which the backend does not answer within the same time are given up. So a firewall
- *   that drops them does not delay the result.
+ * - While that path succeeds, no other path is used.
+ * - The other paths start when it fails, or when it has not connected after `HEAD_START_MS`.
+ * - After it has failed, other paths that do not connect within `HEAD_START_MS` are abandoned. So a firewall that drops
+ *   their packets does not delay the result.
  */
 import type { HealthCheckOutcome } from "./monitor.js";
 import type { CheckPath } from "./check-paths.js";
 import type { RunningExchange } from "./health-checker.js";
 
-/** Time in ms. A backend is on this host, so its kernel answers a SYN within microseconds. */
+/** Head start in ms of the preferred path. The backend is local, so its kernel answers a SYN within microseconds. */
 const HEAD_START_MS = 200;
 
-/** What earlier runs of a probe have found. A race updates `proven`. */
+/** Results of earlier runs of a health check. `PathRace` updates `proven`. */
 export interface PathMemory {
   /** The path that succeeded last; null: none has. */
   proven: CheckPath | null;
@@ -40,7 +40,7 @@ export class PathRace {
   #startedMs: number | null = null;
   #isOver = false;
 
-  /** `paths` is not empty. Neither `start` nor the race calls its `finished` before it has returned. */
+  /** `paths` must not be empty. Neither `start` nor this constructor calls its `finished` callback synchronously. */
   constructor(
     paths: readonly CheckPath[],
     memory: PathMemory,
@@ -56,7 +56,7 @@ export class PathRace {
     this.#memory = memory;
     this.#start = start;
     this.#finished = finished;
-    // After a failure there is no head start: a service that accepts a stranger and is then silent would use it up.
+    // No head start after a failure: a service that accepts an unauthorized source and hangs would use up the timeout.
     this.#run(memory.last?.ok === false ? this.#attempts : this.#attempts.slice(0, 1));
   }
 
@@ -69,7 +69,7 @@ export class PathRace {
     else if (this.#isProven && failure?.port !== undefined && !this.#attempts.some(isWaiting)) this.#fail();
   }
 
-  /** Ends the race at the probe's timeout, with a result. */
+  /** Ends the race at the health check's timeout, with a result. */
   expire(): void {
     this.#attempts = this.#attempts.filter(({ exchange }) => exchange !== null);
     for (const { exchange } of this.#attempts) exchange?.expire();

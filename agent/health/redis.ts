@@ -10,7 +10,7 @@ export function redisRequest(asksInfo: boolean, login?: Login): Uint8Array {
   return new TextEncoder().encode((auth ?? "") + command(asksInfo ? "INFO" : "PING"));
 }
 
-/** Returns the text of the last reply, or a failure. Null: it is not whole yet. */
+/** Returns the text of the last reply, or a failure. Null: the reply is incomplete. */
 export function redisReply(received: Uint8Array, hasLogin: boolean): string | CheckOutcome | null {
   const all = Buffer.from(received).toString("latin1");
   if (hasLogin && "+OK\r\n".startsWith(all)) return null;

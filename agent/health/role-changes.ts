@@ -1,31 +1,31 @@
 /**
- * [pure] Gives one member of a pool with `commands` the role that the pool's term asks for.
+ * [pure] Runs a pool's `commands` for one member, to give it its role in the current term (epoch and active member).
  *
  *     standby --the term names it--> promote --> first good check --> serves
  *        ^                              | fails         | none           | another term, or its check fails
  *        '---------- demote <-----------'---------------'----------------'
  *
  * (C1) Each term has one command for each member, so that standbys learn who is active. One command runs at a time.
- * (C2) The gate is open only from the first good check after `promote` until the member loses its role.
- * (C3) The member of the term is "pending" while it takes its role or gives it up. Neither Managers nor MUXes replace a
+ * (C2) The member gets packets only from the first successful check after `promote` until it loses its role.
+ * (C3) The term's active member is "pending" during its promotion and demotion. Neither Managers nor MUXes replace a
  *      pending member, so its `demote` ends before the successor's `promote` begins.
- * (C4) A failed command takes the member out for a pause. So does a failed check of a cold standby's service, because
- *      no check can tell when it works again.
- * (C5) A service that has failed its check has probably restarted, and gets its command again.
+ * (C4) After a failed command, the member is reported as down for a back-off time. So is a `coldStandby` member whose
+ *      check fails while it is active, because no check can tell when its stopped service would work again.
+ * (C5) A service that recovers from a failed check has probably restarted, so its command runs again.
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { GateCommands } from "../../lib/dataplane/host-items.js";
 import type { MemberRole, HealthVerdict } from "../../lib/dataplane/member-facts.js";
 import type { CheckResult, ShownVerdict } from "./monitor.js";
 
-/** (C4) Time in ms of the first pause, which doubles up to the maximum. So long a time of service resets it. */
+/** (C4) Back-off in ms, which doubles from `first` to `max`. It is reset once the member has served for `max`. */
 const PAUSE_MS = { first: 5_000, max: 60_000 };
 /** Interval in ms of the checks of a service that has just been promoted. */
 const RECHECK_MS = 200;
-/** (C5) Time in ms after its end in which a command may still restart the service, as through a unit. */
+/** (C5) Time in ms after a command has ended in which it may still cause a restart of the service, e.g. by systemd. */
 const RESTART_MS = 10_000;
 
-/** Both sides of a divided network may begin one epoch, so its active member is a part of the term. */
+/** Both sides of a network partition may start the same epoch, so the active member is part of a term's identity. */
 interface Term {
   readonly epoch: number;
   readonly activeId: DipId;
@@ -37,7 +37,7 @@ export interface Role extends Term {
 
 export interface RoleFacts extends Term {
   readonly commands: GateCommands;
-  /** True if the term names this member. */
+  /** True if this member is the term's active member. */
   readonly isNamed: boolean;
   /** False while the predecessor may hold its role, or a fenced member has no lease. */
   readonly mayPromote: boolean;
@@ -46,12 +46,12 @@ export interface RoleFacts extends Term {
 
 export interface CommandResult {
   readonly isOk: boolean;
-  /** Why it has failed; else empty. */
+  /** Reason why the command has failed; empty on success. */
   readonly reason: string;
 }
 
 export interface RoleActions {
-  /** `ended` is called once: in a later turn, or by `stop`. */
+  /** Starts a command. `ended` is called once: asynchronously, or by `stop`. */
   start(name: string, role: Role, ended: (result: CommandResult) => void): { stop(why: "timeout" | "switch"): void };
   /** Checks the member at once, and lets the first success decide. */
   recheck(): void;
@@ -67,7 +67,7 @@ const isFailure = (verdict: HealthVerdict | null): boolean =>
 const hasPassed = ({ verdict, last }: CheckResult): boolean => verdict === "passing" && last === "success";
 
 export class RoleChanges {
-  /** (C2) */
+  /** True while the member may get packets (C2). */
   isServing: boolean;
   readonly #actions: RoleActions;
   /** Role of the last command that has ended; null: the member's role is unknown. */
@@ -75,7 +75,7 @@ export class RoleChanges {
   /** True from the start of `promote` until the end of the next `demote`, and while the role is unknown. */
   #mayHoldRole: boolean;
   #run: Run | null = null;
-  /** True while it waits for the first good check after `promote`. */
+  /** True while waiting for the first successful check after `promote`. */
   #isStarting = false;
   /** Time in ms at which the running command, or the wait for the check after `promote`, times out. */
   #deadlineMs = 0;
@@ -83,14 +83,14 @@ export class RoleChanges {
   #fault: { readonly reason: string; readonly untilMs: number } | null = null;
   #pauseMs = PAUSE_MS.first;
   #servingSinceMs = 0;
-  /** (C5) State of the service by its check. A failure right after a command is a restart by that command. */
+  /** (C5) State of the service according to its check. A failure right after a command counts as "restarting". */
   #service: "unknown" | "passed" | "restarting" | "failed" = "unknown";
-  /** True until the end of a command that (C5) has caused. Failures before the time in ms do not cause another one. */
+  /** (C5) True until a repeated command ends. Check failures before `#quietUntilMs` do not repeat it once more. */
   #isRepeating = false;
   #quietUntilMs = 0;
   #nowMs = 0;
 
-  /** `known`: the role that a former process of the agent has given the member. */
+  /** `known`: the role that a previous agent process has given the member. */
   constructor(actions: RoleActions, known: Role | null, isServing: boolean) {
     this.#actions = actions;
     this.#tried = known && { ...known, isOk: true };
@@ -102,7 +102,7 @@ export class RoleChanges {
     return this.#mayHoldRole;
   }
 
-  /** True while it waits for a command, or for the check after one. */
+  /** True while a command runs, or the first successful check after `promote` is outstanding. */
   get isBusy(): boolean {
     return this.#run !== null || this.#isStarting;
   }
@@ -115,7 +115,7 @@ export class RoleChanges {
       : null;
   }
 
-  /** Gives a running command this much more time. */
+  /** Extends the deadline of a running command by `ms`. */
   skip(ms: number): void {
     this.#deadlineMs += ms;
   }
@@ -134,7 +134,7 @@ export class RoleChanges {
     if (role !== null) this.#start({ role, epoch: facts.epoch, activeId: facts.activeId }, facts.commands);
   }
 
-  /** Health that the Managers and MUXes are told in place of the check's verdict, or null. */
+  /** Verdict to report to the Managers and MUXes instead of the health check's verdict; null: no override. */
   shown({ isNamed, mayPromote, commands, check }: RoleFacts): ShownVerdict | null {
     if (this.isServing && !isFailure(check.verdict)) return null;
     const isCheckFailing = !commands.coldStandby && isFailure(check.verdict);
@@ -167,7 +167,7 @@ export class RoleChanges {
     return tried?.role !== "standby" || (!tried.isOk && !isPaused) ? "standby" : null; // (C1)
   }
 
-  /** (C2) */
+  /** Lets the member serve after its first successful check (C2), or fails the promotion at the deadline. */
   #awaitService({ check }: RoleFacts): void {
     const nowMs = this.#nowMs;
     if (hasPassed(check)) {
@@ -233,7 +233,7 @@ export class RoleChanges {
     this.#actions.recheck();
   }
 
-  /** (C4) A pause that runs keeps its reason: the `demote` after a failed `promote` often fails for the same one. */
+  /** (C4) Starts a back-off. A running one keeps its reason: `demote` often fails just like the `promote` before it. */
   #fail(reason: string): void {
     this.isServing = this.#isStarting = false;
     if (this.#nowMs < (this.#fault?.untilMs ?? 0)) return;

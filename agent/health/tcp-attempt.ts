@@ -1,12 +1,12 @@
 /**
- * [pure] TCP connection of one probe: the part of a TCP client that a health check needs. It sends little, and keeps
- * received bytes in order up to a limit. Its last segment is a reset, so that the backend keeps no state of it. The
- * service gets a FIN and time to close first, because many log an error for each connection that is reset under them.
+ * [pure] Minimal TCP client for one health check. It sends little, and keeps received bytes in order up to a limit. Its
+ * last segment is a reset, so that the backend keeps no state of the connection. The service first gets a FIN and time
+ * to close, because many services log an error for each connection that is reset while it is open.
  *
  *     SYN --> SYN-ACK --> open: `send` transmits, `received` grows --> FIN or RST of the backend --> ended
  *
- * Unacknowledged segments are sent again after `RETRY_MS`, so that one lost packet does not fail a probe. Nothing
- * acknowledges a reset, so a lost one is made up for in two ways:
+ * Unacknowledged segments are retransmitted after `RETRY_MS`, so that one lost packet does not fail a check. Resets are
+ * not acknowledged, so their loss is handled in two ways:
  *
  * - A backend that has sent a SYN-ACK or a FIN repeats it, and `resetOf` answers that.
  * - A backend that has not closed may stay silent for ever. It gets the reset `RESETS` times.
@@ -75,7 +75,7 @@ export class TcpAttempt {
   #unacknowledged = new Uint8Array(0);
   /** Sequence number of the first byte in `#unacknowledged`, or of the SYN (SND.UNA of RFC 9293). */
   #sendFirst: number;
-  /** 1 while a FIN is unacknowledged: it takes a sequence number. */
+  /** 1 while a FIN is unacknowledged, because a FIN consumes one sequence number; else 0. */
   #finBytes = 0;
   #receiveNext = 0;
   #resetsLeft = RESETS;
@@ -148,7 +148,7 @@ export class TcpAttempt {
     else if (this.state === "closing") this.end();
   }
 
-  /** Ends the connection in order if the service has it. It is over when its state is no longer "closing". */
+  /** Sends a FIN if the service has the connection, else a reset. The close is done once `state` is not "closing". */
   close(nowMs: number): void {
     if (this.state !== "open" || this.#isSynOnly) {
       this.end();
@@ -173,15 +173,15 @@ export class TcpAttempt {
   }
 
   /**
-   * The backend takes a reset only with the next number that it expects (RFC 5961 §3.2). That is `#sendNext` if all
-   * has arrived, and `#sendFirst` if nothing has. In between, it replies with an ACK that names the number.
+   * The backend accepts a reset only with the next sequence number that it expects (RFC 5961 §3.2): `#sendNext` if all
+   * data has arrived, and `#sendFirst` if none has. In between, it replies with a challenge ACK that has the number.
    */
   #reset(): void {
     for (const sequence of new Set([this.#sendNext, this.#sendFirst]))
       this.#put(TCP_RST | TCP_ACK, sequence, this.#receiveNext);
   }
 
-  /** Ends a connection with the same ports that an earlier agent has left (RFC 9293 §3.5.1). */
+  /** Resets a half-open connection with the same ports that a previous agent process has left (RFC 9293 §3.5.1). */
   #resetFormer(view: DataView, header: PacketHeader): void {
     const reset = resetOf(view, header);
     if (reset === null) return;
@@ -203,7 +203,7 @@ export class TcpAttempt {
         return;
       }
     }
-    // A FIN that has overtaken data ends nothing yet: the backend sends both again.
+    // An out-of-order FIN does not end the connection yet: the backend retransmits the data and the FIN.
     this.#put(TCP_ACK, this.#sendNext, this.#receiveNext);
   }
 

@@ -1,13 +1,13 @@
 /**
- * TLS for probes, with Node's implementation over a byte stream instead of a socket. Certificates are not
- * verified: a probe checks whether the service answers, and backends behind a load balancer rarely have a certificate
+ * TLS for health checks, with Node's implementation over a byte stream instead of a socket. Certificates are not
+ * verified: a check tests whether the service answers, and backends behind a load balancer rarely have a certificate
  * for their own address.
  */
 import { Duplex } from "node:stream";
 import { connect } from "node:tls";
 import { CLOSED_WITHOUT_ANSWER, type TlsEvents, type TlsSession } from "./health-checker.js";
 
-/** Returns the name in a Host header, without its port and final dot; null: an address is no name (RFC 6066 §3). */
+/** Returns the SNI name for a Host header, without port and final dot; null for an IP address (RFC 6066 §3). */
 export function serverNameOf(host: string): string | null {
   const name = /^([^:]*?)\.?(:[0-9]*)?$/.exec(host)?.[1] ?? "";
   return /[a-z]/i.test(name) ? name : null;

@@ -5,12 +5,12 @@
  * (A1) A change carries one origin (session, sequence) through all its attempts: it is executed once, however many
  *      replicas get it.
  * (A2) An attempt that ended without a known outcome makes the outcome of the whole call unknown. Only a final answer
- *      settles it. A refusal for now (`facts.retry`) is not final: its cause may be this very change, half done by an
- *      earlier attempt.
+ *      settles it. A temporary refusal (`facts.retry`) is not final: its cause may be this very change, half done by
+ *      an earlier attempt.
  * (A3) The call ends at its deadline, whatever the replicas do.
  *
- * An attempt that is silent stays open while the next replica is asked, because its answer may be the first one. The
- * wait doubles whenever all replicas have one more open attempt: if they are only overloaded, copies make it worse.
+ * Hedging: an unanswered attempt stays open while the next replica is tried, because it may still answer first. The
+ * hedge delay doubles whenever all replicas have one more open attempt: if they are overloaded, copies make it worse.
  */
 import { AnantaError } from "../core/errors.js";
 import { isTransient } from "../core/retry.js";
@@ -46,8 +46,8 @@ export interface Answer<Response> {
 }
 
 /**
- * With less time than this left, no replica is asked again: a commit would not fit, and the last refusal is more useful
- * than a timeout.
+ * Minimum remaining time in ms for a retry. With less, a commit would not fit, and the last refusal is more useful than
+ * a timeout.
  */
 const LAST_ATTEMPT_MS = 50;
 
@@ -179,7 +179,7 @@ const isWorthAnotherTry = (error: AnantaError): boolean =>
   (isTransient(error.code) && !isStored(error)) ||
   error.code === "STAGE_OVERLOADED";
 
-/** True for the refusal of ports after a restore. The log keeps it as the answer to this origin (A1). */
+/** True for a SNAT port refusal after a restore. It is stored as this request's answer, so a retry is useless (A1). */
 const isStored = (error: AnantaError): boolean => error.facts["reason"] === "epoch-unsettled";
 
 /** True for temporary refusals, such as a learner that is behind or another membership change under way. */
@@ -201,8 +201,8 @@ function pauseAfter(error: AnantaError, roundIsOver: boolean, roundPauseMs: numb
 }
 
 /**
- * True when nothing listens at the endpoint, or another program does, or it is not trusted: the request had no effect,
- * and repeating it soon will not help.
+ * True when nothing listens at the endpoint, or another program does, or TLS fails: the request had no effect, and an
+ * immediate retry will not help.
  */
 export const isNotThere = (error: AnantaError): boolean =>
   error.facts["refused"] === true || error.facts["foreign"] === true || isUntrusted(error);

@@ -74,7 +74,7 @@ const HEDGE_MIN_MS = 250;
 const ROUND_PAUSE_MS = 100;
 /** Time in ms after the first answer in which the other replicas must answer `survey`. */
 const SURVEY_LATE_MS = 2_000;
-/** A killed replica is up again within seconds. The pause before a reconnect must be shorter than that. */
+/** Maximum reconnect back-off in ms. It must be shorter than the few seconds in which a killed replica restarts. */
 const RECONNECT_MAX_MS = 250;
 
 export class Client {
@@ -161,7 +161,7 @@ export class Client {
     return this.#sessions.use((origin) => this.changeAs(origin, method, request, options), isDryRun);
   }
 
-  /** Like `change`, but with an origin of the caller, who repeats a request by using the same origin again. */
+  /** Like `change`, but the caller supplies the origin (session and sequence), and reuses it to retry the request. */
   changeAs<Request extends { origin?: unknown }, Response>(
     origin: Origin,
     method: Method<Request, Response>,
@@ -171,7 +171,7 @@ export class Client {
     return this.#call(method, { ...request, origin } as Request, { ...options, isChange: true });
   }
 
-  /** Sends a change that may be executed twice without harm, and therefore has no origin. */
+  /** Sends an idempotent change, which needs no origin for deduplication. */
   changeAgain<Request, Response>(
     method: Method<Request, Response>,
     request: Request,
@@ -203,7 +203,7 @@ export class Client {
           .then(
             (answer) => {
               found.set(endpoint, { endpoint, answer, error: null });
-              // On a busy machine even the first answer may take seconds. Then the others are as late.
+              // On a busy machine all replicas may take seconds, so the time limit starts at the first answer.
               if (options.deadlineMs === undefined) late ??= this.clock.setTimer(SURVEY_LATE_MS, finish);
               for (const { address } of answer.replicas) if (address) ask(address);
             },
@@ -275,7 +275,7 @@ export class Client {
   }
 }
 
-/** A read has no effect, whatever became of it. */
+/** Marks the error of a read with `nothingDone`: a read has no effect, even if its outcome is unknown. */
 const withoutEffect = (error: AnantaError): AnantaError =>
   error.outcomeUnknown
     ? new AnantaError(error.code, error.message, { ...error.facts, nothingDone: true }, { cause: error })

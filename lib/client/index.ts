@@ -50,9 +50,9 @@ export interface ConnectOptions {
   readonly timeoutMs?: number;
   /** True: calls wait for replicas to start. Default: a call fails at once if nothing listens at any endpoint. */
   readonly waitForReady?: boolean;
-  /** Folder with the certificate `node.crt`, its key `node.key`, and the authorities `ca.crt`. Default: plain text. */
+  /** Folder with the certificate `node.crt`, its key `node.key`, and the CAs `ca.crt`. Default: plain text. */
   readonly certificates?: string | undefined;
-  /** Paths of these files, where they have other names. */
+  /** Paths of the certificate, key and CA files, if they have other names. */
   readonly certificateFile?: string | undefined;
   readonly keyFile?: string | undefined;
   readonly caFile?: string | undefined;

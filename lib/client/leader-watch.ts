@@ -26,10 +26,7 @@ export class LeaderWatch {
     this.#replicas = replicas;
   }
 
-  /**
-   * Returns the last known endpoint of the leader, or null. Asks for a newer answer in the background when this one is
-   * old.
-   */
+  /** Returns the leader's cached endpoint, or null. Refreshes the cache in the background after `KNOWN_MS`. */
   endpoint(): string | null {
     const nowMs = this.#replicas.clock.nowMs();
     if (nowMs - this.#askedMs > KNOWN_MS) {

@@ -11,7 +11,7 @@ export const operator = callsOf(ananta.v1.OperatorService, ananta.v1);
 export const cluster = callsOf(ananta.v1.ClusterService, ananta.v1);
 /** SNAT port ranges: their owners, and requests for more. */
 export const snat = callsOf(ananta.v1.SnatService, ananta.v1);
-/** Servers of a site that `ananta init` has founded, and their tokens. */
+/** Servers of a site that `ananta init` has created, and their join tokens. */
 export const servers = callsOf(ananta.v1.ServerService, ananta.v1);
-/** Calls of such servers themselves, which need no certificate. */
+/** Calls with which a server joins, leaves and renews its certificates. They need no client certificate. */
 export const enrolment = callsOf(ananta.v1.EnrolmentService, ananta.v1);

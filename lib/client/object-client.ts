@@ -29,7 +29,7 @@ export interface ObjectName {
 export interface Applied {
   /** Log index of the change. */
   readonly index: number;
-  /** True: all live MUXes use it. False: some did not within the time limit. */
+  /** True: all live MUXes have applied the change. False: some did not within the time limit. */
   readonly inForce: boolean;
   readonly outcomes: readonly ananta.v1.Outcome[];
   readonly warnings: readonly string[];

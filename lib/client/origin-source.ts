@@ -1,7 +1,7 @@
 /**
- * Origins of changes: a session id and a sequence number, by which the Managers recognise a repeated request. They
- * remember the newest 64 sequences of a session, and forget a session that was idle for 10 minutes. Only a change that
- * succeeds shows that they know the session: a dry run never reaches the log, and one that is refused may not have.
+ * Origins of changes: a session id and a sequence number, by which the Managers deduplicate retries. The Managers keep
+ * the newest 64 sequences of a session, and expire a session after 10 idle minutes. Only a successful change proves
+ * that they have stored the session: a dry run never reaches the log, and a refused change may not have.
  */
 import { AnantaError } from "../core/errors.js";
 import { hex } from "../core/hex.js";
@@ -12,9 +12,9 @@ export interface Origin {
   readonly sequence: number;
 }
 
-/** Changes under way in one session. More would leave the Managers' window of 64 while they are repeated. */
+/** Maximum span of a session's unconfirmed sequences. With more, a retry could miss the Managers' window of 64. */
 const OPEN_MAX = 32;
-/** Half of the time after which the Managers forget an idle session. */
+/** Idle time in ms after which a new session starts: half of the time after which the Managers expire one. */
 const IDLE_MS = 300_000;
 
 export class OriginSource {
@@ -24,7 +24,7 @@ export class OriginSource {
   /** Time in ms at which the session, or its latest successful change, began. */
   #confirmedMs = 0;
   #isKnown = false;
-  /** Sequences under way, ascending. */
+  /** Sequence numbers of the changes in flight, ascending. */
   #open = new Set<number>();
 
   constructor(env: Pick<Env, "clock" | "entropy">) {

@@ -29,7 +29,7 @@ export interface Listener<Event> {
   event(event: Event): void;
   /** A replica begins to send events. `fromIndex` 0: beginning with the current state. */
   connecting?(endpoint: string, fromIndex: number): void;
-  /** The replicas have deleted the changes since the last event. The current state follows. */
+  /** The replicas have compacted the changes since the last event. The watch restarts with the current state. */
   startingOver?(reason: AnantaError): void;
 }
 
@@ -44,7 +44,7 @@ export interface WatchedReplicas {
 const RETRY_MS = 200;
 /** Longest wait in ms for the first event of a stream that begins with the current state. */
 const FIRST_EVENT_MS = 2_000;
-/** The same for a stream that continues. If nothing changes, a replica reports its progress every 5 s. */
+/** Longest wait in ms for the first event of a resumed stream. An idle replica reports its progress every 5 s. */
 const FIRST_PROGRESS_MS = 7_000;
 
 /**

@@ -1,6 +1,7 @@
 /**
- * Ranges of addresses, written as "10.0.0.50-10.0.0.59", "10.0.1.0/28" or "10.0.0.7". Addresses of both families are
- * numbers on one line, on which all of IPv4 comes first. The log's decisions depend on `parseRange`.
+ * Ranges of addresses, written as "10.0.0.50-10.0.0.59", "10.0.1.0/28" or "10.0.0.7". Addresses of both families map to
+ * one bigint space, with IPv4 below IPv6. The replicated state machine uses `parseRange`, so its results must not
+ * change.
  */
 import { type AddressFamily, formatIpv4, formatIpv6, parseIpAddress, parseIpv4, parseIpv6 } from "./address.js";
 import type { IpAddress, Ipv4 } from "./brands.js";
@@ -12,7 +13,7 @@ export interface AddressRange {
   readonly last: bigint;
 }
 
-/** Number of the IPv6 address "::". */
+/** The bigint that represents the IPv6 address "::". */
 const IPV6_FIRST = 1n << 128n;
 
 const numberOfGroups = (groups: readonly number[]): bigint =>
@@ -40,8 +41,8 @@ export function wholePrefix({ groups, length }: Prefix): AddressRange {
 }
 
 /**
- * Returns null for other text. A prefix of more than two addresses stands for those that a server may have: without the
- * first (network, or Subnet-Router anycast of RFC 4291 §2.6.1), and in IPv4 without the last (broadcast).
+ * Returns null for invalid text. A prefix of more than two addresses yields only those that a server may have: not the
+ * first (network, or Subnet-Router anycast of RFC 4291 §2.6.1), and in IPv4 not the last (broadcast).
  */
 export function parseRange(text: string): AddressRange | null {
   const prefix = parsePrefix(text);
@@ -59,7 +60,7 @@ export function parseRange(text: string): AddressRange | null {
 /** Prefixes without addresses for services (RFC 6890). ::/64 has the loopback and the IPv4-mapped addresses. */
 const UNUSABLE = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3", "::/64", "fe80::/10", "ff00::/8"];
 
-/** Reason why the text is no range of usable addresses, to follow the text in a message; null: it is one. */
+/** Returns why the text is not a range of usable addresses, as the predicate of a sentence; null: it is valid. */
 export function rangeProblem(text: string): string | null {
   const range = parseRange(text);
   if (range === null) {

@@ -78,7 +78,7 @@ function unusableIpv4(address: number): string | null {
   return first >= 224 ? "a multicast address" : null;
 }
 
-/** The same for an address of either family. Null also if `text` is no address. */
+/** Reason why an IPv4 or IPv6 address is not usable for unicast. Null: it is usable, or `text` is not an address. */
 export function unusableAddress(text: string): string | null {
   const v4 = parseIpv4(text);
   if (v4 !== null) return unusableIpv4(v4);

@@ -4,10 +4,10 @@
  */
 
 export const IDENTITY_LENGTH_MAX = 128;
-/** A namespace, a slash and the longest name of a pod. */
+/** Length of a Kubernetes namespace (63), a slash and the longest pod name (253). */
 export const BACKEND_NAME_LENGTH_MAX = 317;
-/** Printable ASCII without spaces, because terminals show both in columns. */
+/** Characters of identities and names: printable ASCII without spaces, because the CLI prints them in columns. */
 export const BACKEND_TEXT = /^[!-~]*$/;
 
-/** Maximum number of addresses that a host declares as those of its server. */
+/** Maximum number of its server's own addresses that a Host Agent declares. */
 export const SERVER_ADDRESSES_MAX = 256;

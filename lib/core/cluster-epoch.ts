@@ -8,9 +8,9 @@ export const CLUSTER_EPOCH_MAX = 0xffff_ffff;
 export const isClusterEpoch = (value: number): boolean =>
   Number.isInteger(value) && value >= 1 && value <= CLUSTER_EPOCH_MAX;
 
-/** An epoch has room for so many log entries: 1,000 a second for 31 years. */
+/** Number of log indexes reserved for each epoch: 1,000 entries a second for 31 years. */
 const NUMBERS_PER_EPOCH = 1e12;
-/** Later epochs, as when an operator takes the date for one, have less room, so that all numbers stay safe integers. */
+/** Epochs above this (an operator may choose a date) get fewer indexes, so that all indexes stay safe integers. */
 const ROOMY_EPOCHS = 4_000;
 export const NUMBERS_PER_LATE_EPOCH = 1e6;
 

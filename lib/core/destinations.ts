@@ -7,7 +7,7 @@ export const PRIORITY_MAX = 65_535;
 
 /** Fields with their default are absent. */
 export interface Destinations {
-  /** Prefixes; absent: all addresses. Those of another family than the VIP's match nothing. */
+  /** Destination prefixes; absent: all addresses. Prefixes of another family than the VIP's match nothing. */
   readonly destinations?: readonly string[];
   /** Prefixes for which the VIP is not used. */
   readonly except?: readonly string[];
@@ -16,8 +16,8 @@ export interface Destinations {
 }
 
 /**
- * The outbound VIPs of a DIP that have equal keys form a *group*. They share the flows to their destinations, and the
- * DIP needs ports of each of its groups. The key is "" without any of the fields.
+ * Key by which the outbound VIPs of a DIP are grouped. The VIPs of a *group* share the flows to their destinations, and
+ * the DIP needs SNAT ports in each group. The key is "" if all three fields have their defaults.
  */
 export function groupKey({ destinations = [], except = [], priority = 0 }: Destinations): string {
   if (destinations.length + except.length + priority === 0) return "";

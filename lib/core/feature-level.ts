@@ -14,10 +14,10 @@ import { AnantaError } from "./errors.js";
 export const LEVEL_OF = {
   vipDescription: 2,
   hostDrain: 2,
-  /** Any share of the hosts may be taken out as silent, and the state records since when. */
+  /** Any fraction of the hosts may be expired as unresponsive, and the state records since when. */
   silentHosts: 2,
 
-  /** Commands name their caller; `record-action`. */
+  /** Log commands record their caller, and the command `record-action` exists. */
   actors: 3,
 
   /** GlobalEndpoints, and Vips for one region. */
@@ -25,11 +25,11 @@ export const LEVEL_OF = {
 
   mirrors: 5,
 
-  /** The state forgets hosts, MUXes and DIPs, and a DIP loses its ports with its host. */
+  /** Hosts, MUXes and DIPs can be deleted from the state, and a DIP loses its SNAT ports with its host. */
   forgetting: 6,
   /** Hosts accept the packets of a MUX that the leader has declared lost. */
   lostMuxes: 6,
-  /** Silent hosts cannot empty a pool. */
+  /** Members of unresponsive hosts stay in a pool that would otherwise be empty. */
   lastResort: 6,
   /** The outer address of a MUX may be the locator of a DIP: one server has both roles. */
   sharedAddress: 6,
@@ -53,13 +53,11 @@ export const LEVEL_OF = {
   /** A backend's flows use an outbound VIP for some destinations only. */
   destinations: 8,
 
-  /**
-   * MUXes get the facts about members, and a member that has not been probed yet is not up (docs/concepts/failover.md).
-   */
+  /** MUXes get the members' health details, and an unchecked member is not up (docs/concepts/failover.md). */
   memberFacts: 9,
   /** Pools with one active member. */
   singleActive: 9,
-  /** Further protocols and fields of probes, and probes of the VIP and of every port. */
+  /** More protocols and fields of health checks, and checks of the VIP and of every port. */
   serviceProbes: 9,
   /** Idle Managers announce pauses between their heartbeats. */
   pauses: 9,
@@ -78,34 +76,34 @@ export const LEVEL_OF = {
   portRanges: 9,
   /** AddressPools name namespaces of Kubernetes, and tenants read the pools that are open to them. */
   poolNamespaces: 9,
-  /** An object goes on with the generations of a deleted one of its name. */
+  /** A recreated object continues the generation numbers of the deleted object with its name. */
   lastGenerations: 9,
-  /** Tokens know their maker and their servers, limit the role manager, and end with a restore. */
+  /** Tokens record their creator and their servers, limit the number of Managers, and expire at a restore. */
   tokenBounds: 9,
   /** A token may bind its servers to one tenant. */
   tenantTokens: 9,
-  /** Hosts accept the packets of a MUX that has stopped in order. */
+  /** Hosts accept the packets of a MUX that has shut down gracefully. */
   stoppedMuxes: 9,
   /** The CA and the key of the MUXes can be replaced, and the site lists credentials. */
   keys: 9,
 
-  /** After a restore, a fenced pool goes on with the epochs that its hosts know, and begins none while it waits. */
+  /** After a restore, a fenced pool adopts the epoch that its hosts report, and starts none while a host is missing. */
   restoredTerms: 10,
-  /** Replicas replace a leader that cannot serve. Their builds decide that, and not the cluster's level. */
+  /** Replicas replace a leader that cannot serve. This depends on the replicas' builds, not on the cluster's level. */
   trials: 10,
   /** After a restore, log indexes and generations are higher than all of former epochs. */
   risingNumbers: 10,
-  /** A fenced pool states the time of its leases. */
+  /** A fenced pool may set `leaseSeconds`. */
   leaseTimes: 10,
-  /** Tokens and credentials know the key with which they were made. */
+  /** Tokens and credentials record the key of their creator. */
   makerKeys: 10,
-  /** Probes of MySQL and Redis, and their logins. */
+  /** Health checks of MySQL and Redis, and their logins. */
   databaseProbes: 10,
   /** The limit of rules also holds while no MUX is live. */
   rulesWithoutMux: 10,
   /** A pool may use only its first backup. */
   firstBackup: 10,
-  /** A member whose host has no route to the clients of a VIP gives way to the others. */
+  /** A member whose host has no route to a VIP's clients gets no new flows while other members can serve. */
   unroutedMembers: 10,
   /** AddressPools may have large BGP communities, and names such as no-export. */
   moreCommunities: 10,
@@ -115,11 +113,11 @@ export const LEVEL_OF = {
   portDips: 10,
   /** A rule may let its members send first from its UDP ports. */
   sendFirst: 10,
-  /** Hosts carry the connections of members that have no agent. */
+  /** Hosts forward the connections of members that have no agent, with full NAT. */
   agentlessMembers: 10,
   /** Clients with affinity may stay at their member when its pool changes. */
   stickyClients: 10,
-  /** The host of a member has its pool's tables before that member owns a slot. */
+  /** A member's host gets the pool's Maglev tables before that member owns a slot. */
   tablesAhead: 10,
 };
 

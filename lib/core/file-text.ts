@@ -9,7 +9,7 @@ export function decodeFileText(bytes: Uint8Array): string {
 
 /** Replaces the line ends CR LF and CR by LF, so that line numbers are right. */
 export function unifyLineEnds(text: string): string {
-  // In parts, because a replacement keeps some 50 bytes for each match until it ends.
+  // Convert in chunks, because a regex replacement holds about 50 bytes per match until it ends.
   const parts = text.includes("\r") ? (text.match(/[^]{1,65536}(?:(?<=\r)\n)?/g) ?? []) : [text];
   return parts.map((part) => part.split(/\r\n?/).join("\n")).join("");
 }

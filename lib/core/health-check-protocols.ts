@@ -4,7 +4,7 @@
  */
 import { LEVEL_OF } from "./feature-level.js";
 
-/** Fields of a probe that only some protocols use. */
+/** Fields of a health check that only some protocols use. */
 export interface HealthCheckSettings {
   readonly path?: string;
   readonly host?: string;
@@ -30,11 +30,11 @@ export interface HealthCheckSettings {
 export interface HealthCheckProtocolRow {
   /** Lowest feature level of a cluster that accepts the protocol. Agents of older builds refuse it. */
   readonly level: number;
-  /** "none": the probe sends no packet. */
+  /** "none": the health check sends no packet. */
   readonly transport: "tcp" | "tls" | "udp" | "none";
   /** The fields of `HealthCheckSettings` that have an effect. */
   readonly uses: readonly (keyof HealthCheckSettings)[];
-  /** Lowest feature level at which `uses` holds, if the protocol used no such field before. */
+  /** Lowest feature level at which the fields in `uses` have an effect. Default: every level. */
   readonly usesLevel?: number;
 }
 

@@ -12,7 +12,7 @@ export interface HttpCheck {
 
 export type CheckOutcome =
   | { readonly ok: true }
-  /** `isUnasked`: the check has not come to its question, as after a refused login. The service has not said "no". */
+  /** `isUnasked`: the check failed before the service could report its health, for example at a refused login. */
   | { readonly ok: false; readonly reason: string; readonly isUnasked?: true };
 
 export const unasked = (reason: string): CheckOutcome => ({ ok: false, reason, isUnasked: true });

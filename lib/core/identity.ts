@@ -15,15 +15,15 @@ export interface Identity {
   readonly tenant: string | null;
   readonly name: string;
   /**
-   * Public key of a caller's certificate, or of the server whose grant it has: SubjectPublicKeyInfo in DER, as base64.
-   * Only a `CallerFilter` needs it.
+   * Public key of the caller's certificate, or of the server that has signed its `grant`: SubjectPublicKeyInfo in DER,
+   * as base64. Only a `CallerFilter` needs it.
    */
   readonly key?: string;
-  /** Likewise the generation of the CA that has signed it. */
+  /** Generation of the CA that has signed the certificate. Only a `CallerFilter` needs it. */
   readonly generation?: number;
-  /** True if the certificate counts only while the site lists it among its credentials. */
+  /** True if the certificate is valid only while it is in the site's list of credentials. */
   readonly isCredential?: boolean;
-  /** For a new certificate: the grant of a server to its key (`role-keys.ts`). */
+  /** For a new certificate: the server's signed statement that this key may act in the role (`role-keys.ts`). */
   readonly grant?: string;
 }
 

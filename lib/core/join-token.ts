@@ -2,7 +2,7 @@
  * Text of a token with which a server joins a site, and the roles that it may grant:
  *
  *     3fa91c.<32 hex digits>.<32 hex digits>
- *     id     secret          pin of the site's authority
+ *     id     secret          pin of the site's CA
  */
 import { AnantaError } from "./errors.js";
 
@@ -18,7 +18,7 @@ export interface JoinToken {
   /** Name of the token in lists and messages. It is no secret. */
   readonly id: string;
   readonly secret: string;
-  /** First 128 bits of the SHA-256 of the authority's public key. */
+  /** First 128 bits of the SHA-256 of the CA's public key. */
   readonly pin: string;
 }
 

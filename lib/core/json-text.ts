@@ -1,13 +1,13 @@
 /**
- * Finds places in JSON text (RFC 8259), which `JSON.parse` does not tell: where a value ends, where its parts begin,
- * and where the first mistake is. It builds no values.
+ * Finds offsets in JSON text (RFC 8259), which `JSON.parse` does not report: where a value ends, where its fields and
+ * items begin, and where the first syntax error is. It builds no values.
  */
 
 export type JsonScan =
   /** `end` is the offset behind the value. */
   { readonly end: number } | { readonly offset: number; readonly mistake: string };
 
-/** Called with the path and offset of each part. A field is at its name. The path is valid during the call only. */
+/** Called with the path and offset of each list item and field name. `path` is valid only during the call. */
 export type JsonVisitor = (path: readonly (string | number)[], offset: number) => void;
 
 /** Maximum nesting. Settings and objects have less than ten levels. */
@@ -36,7 +36,7 @@ export function scanJson(text: string, start: number, visit?: JsonVisitor): Json
     if (take(STRING)) return null;
     return text[at] === '"' ? "this text has no closing quote, or a backslash that is not doubled" : missing(what);
   };
-  /** Each returns the mistake at `at`; null: there is none. */
+  /** This parser and those below return the syntax error at `at`, or null. */
   const value = (): string | null => {
     const first = next();
     if (first === "{" || first === "[") return collection(first === "{" ? "}" : "]");

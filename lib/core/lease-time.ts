@@ -1,6 +1,6 @@
-/** Bounds of the time for which a lease lets the active member of a fenced pool get data, from its host's request. */
+/** Bounds of the lease that lets a fenced pool's active member get data. It counts from the host's request. */
 
-/** The shortest time in ms, which is the default. */
+/** Minimum and default lease time in ms. */
 export const LEASE_MS = 2_000;
-/** The longest one. It must end within the two minutes for which a restored pool waits. */
+/** Maximum lease time in ms. It must be below the two minutes for which a pool waits after a restore. */
 export const LEASE_MAX_MS = 30_000;

@@ -1,6 +1,6 @@
 const LISTED_MAX = 5;
 
-/** Names for a sentence, such as "a, b and 3 more": answers stay small. */
+/** Joins names for a message. Long lists end in "and 3 more", so that responses stay small. */
 export const listed = (names: readonly string[]): string =>
   names.length <= LISTED_MAX
     ? names.join(", ")

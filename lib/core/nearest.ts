@@ -5,7 +5,7 @@
  * of the letters. The beginning of a name, such as "prot", counts as one edit.
  */
 export function nearest(word: string, names: readonly string[]): string | null {
-  if (names.every((name) => word.length > 2 * name.length + 2)) return null; // a long word would take long
+  if (names.every((name) => word.length > 2 * name.length + 2)) return null; // too long to match any name
   const plain = (text: string): string => text.toLowerCase().replaceAll(/[-_ ]/g, "");
   let best: string | null = null;
   let bestEdits = Math.min(3, Math.ceil(plain(word).length / 2));

@@ -1,4 +1,4 @@
-/** Forms of names that both objects and settings have. */
+/** Syntax of interface names and BGP communities, shared by objects and settings. */
 
 /** Names of interfaces that Linux accepts and a terminal can show. */
 export const INTERFACE_NAME = /^[!-.0-9;-~]{1,15}$/;
@@ -10,7 +10,7 @@ const COMMUNITY_NAMES: ReadonlyMap<string, string> = new Map([
   ["no-export-subconfed", "65535:65283"],
 ]);
 
-/** Returns a BGP community with numbers in the place of a name. */
+/** Replaces a well-known community name by its numeric form. Returns other text unchanged. */
 export const numericCommunity = (text: string): string => COMMUNITY_NAMES.get(text) ?? text;
 
 /** True for a BGP community such as "65000:100" or "no-export", or a large one such as "4200000000:1:2" (RFC 8092). */

@@ -1,6 +1,6 @@
 /**
- * A time limit that follows the site. It is the configured one while answers come in time, twice the longest recent
- * wait when they are slow, and doubles when it expires for a reason that may be slowness.
+ * An adaptive timeout. It is the configured value while responses are fast, and twice the longest recent wait when they
+ * are slow. It doubles when it expires for a reason that may be slowness.
  */
 
 /** The limit is this multiple of the longest recent wait. */
@@ -24,7 +24,7 @@ export class Patience {
     return Math.max(this.#leastMs, Math.round(MARGIN * this.#recentMs(nowMs)));
   }
 
-  /** Records a wait that has ended well, or the limit itself when it has expired. */
+  /** Records the duration of a successful wait. After a timeout, pass the limit itself, which doubles it. */
   waited(waitMs: number, nowMs: number): void {
     if (MARGIN * waitMs <= this.#leastMs) return; // the usual case
     this.#longestMs = Math.min(this.#mostMs / MARGIN, Math.max(waitMs, this.#recentMs(nowMs)));

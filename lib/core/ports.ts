@@ -41,5 +41,5 @@ export function portsIn(text: string): PortSpan {
   return parsePorts(text) ?? { first: 0, last: -1, count: 0 };
 }
 
-/** RFC 4787 REQ-5: a NAT keeps a UDP mapping for at least two minutes. Shorter settings count as this. */
+/** RFC 4787 REQ-5: a NAT keeps a UDP mapping for at least two minutes. Shorter settings are raised to this. */
 export const UDP_IDLE_SECONDS_MIN = 120;

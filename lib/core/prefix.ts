@@ -40,7 +40,7 @@ export function prefixContains(prefix: Prefix, address: IpAddress): boolean {
   return containsGroups(prefix, groupsOf(address) ?? []);
 }
 
-/** The same for an address as 16-bit groups. */
+/** Like `prefixContains`, for an address given as 16-bit groups. */
 export function containsGroups(prefix: Prefix, groups: readonly number[]): boolean {
   if (groups.length !== prefix.groups.length) return false;
   return groups.every((group, at) => (group & maskOf(prefix.length - at * 16)) === prefix.groups[at]);

@@ -1,4 +1,4 @@
-/** Retries: which refusals to retry, and how long to wait before. The table `BACKOFF` has all back-offs of Ananta. */
+/** Which errors to retry, and how long to wait first. The table `BACKOFF` has all back-offs of Ananta. */
 import type { ErrorCode } from "./errors.js";
 
 /** Pause before a retry. It doubles from `minMs` to `maxMs` with each failure in a row. */
@@ -21,13 +21,13 @@ export const BACKOFF = {
    * before it expires.
    */
   raftStream: { minMs: 10, maxMs: 150 },
-  /** Raft stream to a replica that does not run. When it starts, it connects first, and is answered at once. */
+  /** Raft stream to a replica that is down. A long pause is safe: on its start, that replica connects by itself. */
   deadRaftPeer: { minMs: 50, maxMs: 1_000 },
   /** Raft stream that the other replica refuses for a reason that only an operator can remove. */
   refusedRaftStream: { minMs: 500, maxMs: 5_000 },
   /** Request or return of SNAT ports that was refused without a retry time. */
   portRequest: { minMs: 200, maxMs: 30_000 },
-  /** Renewal of a certificate. A process whose certificate has expired cannot work before it. */
+  /** Renewal of a certificate. A process with an expired certificate cannot work until the renewal succeeds. */
   renewal: { minMs: 250, maxMs: 5_000 },
   /** Conditional write of an object that another client has changed first. */
   conflict: { minMs: 20, maxMs: 250, randomShare: 1 },

@@ -1,4 +1,4 @@
-/** The ports of a Vip's rule: one, a range, or 0 for all. These functions take stored rules and their messages. */
+/** The ports of a Vip's rule: one, a range, or 0 for all. Both stored rules and protobuf rules have this shape. */
 export interface RulePorts {
   readonly port: number;
   /** Absent or 0: the rule has one port. */

@@ -12,7 +12,7 @@ const encoder = new TextEncoder();
 let block = new Uint8Array(0);
 let used = 0;
 
-/** The result has its own bytes, but its `buffer` also has those of other texts. */
+/** Encodes `text`. The result is a view into a block that other texts share, so do not use its whole `buffer`. */
 export function utf8(text: string): Uint8Array {
   if (text.length > SHORT_MAX) return encoder.encode(text);
   if (used + text.length * 3 > block.length) {

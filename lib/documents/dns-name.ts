@@ -1,4 +1,4 @@
-/** Canonical form of domain names as operators write them: capitals, a final dot and international letters go. */
+/** Converts domain names as operators write them to canonical form: lower case, ASCII, and no final dot. */
 import { domainToASCII } from "node:url";
 
 /** Maximum length of a name in characters, without the final dot (RFC 1035 §2.3.4: 255 bytes in a message). */

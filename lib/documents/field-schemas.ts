@@ -39,7 +39,7 @@ export function schemaOf(field: Field): z.ZodType {
 export function storedValue(field: Field, value: unknown): unknown {
   if (field.type === "list" && Array.isArray(value)) return value.map((item) => storedValue(field.item, item));
   if (field.type !== "record" || !isMapping(value)) return value;
-  const stored = { ...value }; // fields that were left out come last, where `ananta plan` shows them
+  const stored = { ...value }; // defaults are appended, in the order that `ananta plan` shows
   for (const [key, inner] of Object.entries(field.fields)) {
     const given = value[key] ?? (inner.sameAs === undefined ? inner.absent : stored[inner.sameAs]);
     const isUnused = inner.level !== undefined && isEqual(given, inner.default ?? "");

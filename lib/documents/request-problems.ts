@@ -1,4 +1,4 @@
-/** Problems that a replica finds in the objects of a request before it submits them, each with its place. */
+/** Problems that a replica finds in the objects of a request before it proposes them, each with its field path. */
 import { AnantaError, type ErrorCode } from "../core/errors.js";
 import { levelMessage } from "../core/feature-level.js";
 import type { ApplyObject } from "../objects/kinds.js";
@@ -16,7 +16,7 @@ export interface RequestProblem {
 /** Maximum number of problems in an answer. They are sent in trailers, whose size is limited. */
 const PROBLEMS_LISTED_MAX = 20;
 
-/** One error for all problems. The fact "problems" has the first ones as JSON. */
+/** Combines all problems into one error. `facts.problems` has the first `PROBLEMS_LISTED_MAX` as JSON. */
 export function problemsError(code: ErrorCode, problems: readonly RequestProblem[]): AnantaError {
   const listed = problems.slice(0, PROBLEMS_LISTED_MAX);
   const sentences = listed.map(({ object, path, message }) => `objects[${object}] ${path}: ${message}`);
@@ -32,7 +32,7 @@ export function levelProblems(objects: readonly ApplyObject[], featureLevel: num
     const later = laterPart(object, featureLevel);
     if (later === null) return [];
     const message = (later.subject === undefined ? "" : `${later.subject} `) + levelMessage(later.level, featureLevel);
-    // Releases that know the field refuse such a value of it as invalid, and their clients rely on that code.
+    // Older releases that have the field refuse the newer value as INVALID_ARGUMENT, and clients rely on that code.
     const code: ErrorCode = later.subject === undefined ? "FAILED_PRECONDITION" : "INVALID_ARGUMENT";
     return [{ object: at, path: later.path, message, code }];
   });

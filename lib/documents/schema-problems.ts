@@ -1,4 +1,4 @@
-/** Converts the findings of a schema about a parsed document to problems, with their place in the document. */
+/** Converts zod's issues about a parsed document to problems, each with its field path. */
 import type { z } from "zod";
 import { nearest } from "../core/nearest.js";
 import { fieldNames } from "./schema-fields.js";
@@ -22,7 +22,7 @@ export function withoutNulls(value: unknown, whole: readonly string[] = []): unk
 /** Maximum number of unknown fields that are reported for one document. The suggestion for each takes time. */
 const UNKNOWN_FIELDS_MAX = 1_000;
 
-/** Returns at most one problem for each place, in document order. */
+/** Returns at most one problem for each field path, in document order. */
 export function problemsOf(
   issues: readonly z.core.$ZodIssue[],
   schema: z.ZodType,
@@ -31,7 +31,7 @@ export function problemsOf(
   const found = new Map<string, { readonly keys: readonly PropertyKey[]; readonly problem: Problem }>();
   const add = (keys: readonly PropertyKey[], message: string, isName = false): void => {
     const path = formatPath(keys);
-    if (found.has(path)) return; // one problem per place is enough
+    if (found.has(path)) return; // one problem per path is enough
     found.set(path, { keys, problem: { path, message, ...(isName ? { isName } : {}) } });
   };
   const misspelt = new Set<string>(); // misspelt fields are not reported as missing too
@@ -71,7 +71,7 @@ function placeOf(value: unknown, keys: readonly PropertyKey[]): readonly number[
   });
 }
 
-/** Kept for each mapping, because one with very many keys has a problem for each. */
+/** Cache of key positions per mapping. Without it, a mapping with a problem at each key would take quadratic time. */
 const knownPositions = new WeakMap<object, ReadonlyMap<string, number>>();
 
 function positionsIn(mapping: object): ReadonlyMap<string, number> {

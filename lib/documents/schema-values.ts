@@ -138,7 +138,7 @@ export const labels = z
 
 // ---- groups ----
 
-/** Options for refinements that also run when a part of the value is invalid (S2). They must accept any content. */
+/** Options that make a refinement run even if part of the value is invalid (S2 in schema.ts), so on any content. */
 export function always() {
   return { when: () => true };
 }

@@ -71,7 +71,7 @@ const onDemand = (kind: ObjectKind): PropertyDescriptor => ({
   get: () => (built[kind] ??= document(kind)),
 });
 
-/** Each is built when it is first read. All together take 25 ms, and most commands need none. */
+/** Schema of each kind, built on first access. Building all takes 25 ms, and most commands need none. */
 export const SCHEMAS = Object.defineProperties(
   {},
   Object.fromEntries(KINDS.map((kind) => [kind, onDemand(kind)])),

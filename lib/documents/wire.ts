@@ -34,8 +34,8 @@ export const specField = (kind: ObjectKind): Uncapitalize<ObjectKind> =>
 const PROBLEMS_LISTED_MAX = 20;
 
 /**
- * Two bytes of a request can be an empty item with several problems, and each problem takes time and memory. So the
- * validation ends after this many, and objects far beyond every limit of the schema are not validated at all.
+ * Two bytes of a request can encode an empty item with several problems, and each problem costs time and memory. So
+ * validation stops after `PROBLEMS_MAX`, and an object with more than `ITEMS_MAX` list items is not validated at all.
  */
 const PROBLEMS_MAX = 10_000;
 const ITEMS_MAX = 20_000;
@@ -114,7 +114,7 @@ export function documentFromWire(object: WireObject): Fields {
   });
 }
 
-/** A field that the definition lacks stays as it is, so that the schema reports it. */
+/** Converts a message value to its document form. Unknown fields are kept, so that the schema reports them. */
 function documentValue(field: Field | undefined, value: unknown): unknown {
   if (field?.type === "choice" && field.numbers !== undefined && typeof value === "number")
     return wordOf(field.numbers, value);
@@ -128,7 +128,7 @@ function documentValue(field: Field | undefined, value: unknown): unknown {
   return document;
 }
 
-/** A field that admits 0 and has another default is `optional` in the proto file: there 0 means 0. */
+/** True if a message value means "absent". 0 does, unless the field allows 0 and has another default (`optional`). */
 function isLeftOut(field: Field | undefined, value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0 && !(field?.type === "list" && field.isAlwaysShown);
   if (value === 0) return !(field?.type === "integer" && field.min === 0 && field.default !== 0);

@@ -1,7 +1,7 @@
 /**
- * A server's side of founding a site, joining it and leaving it: the files of its folder, and the calls to the
- * Managers. Each function may be repeated after an interruption at any step. The key is written first and the record
- * last, and the Managers give the same key the same answer.
+ * A server's side of creating a site, joining it and leaving it: the files of its folder, and the calls to the
+ * Managers. Each function may be repeated after an interruption at any step: the key is written first and the server
+ * record last, and the Managers answer repeated requests with the same key identically.
  */
 import { randomBytes, X509Certificate } from "node:crypto";
 import { Client } from "../client/client.js";
@@ -46,7 +46,7 @@ interface NewServer {
   readonly folder: string;
   readonly name: string;
   readonly address: string;
-  /** Ports of its Manager. */
+  /** Ports of the server's Manager. */
   readonly ports?: typeof PORTS | undefined;
   /** True writes nothing, and changes nothing in the site. */
   readonly dryRun?: boolean | undefined;
@@ -55,13 +55,13 @@ interface NewServer {
 export interface FoundOptions extends NewServer {
   /** The role `manager` is added if it is missing. */
   readonly roles: readonly ServerRole[];
-  /** Life of all certificates of the site. */
+  /** Lifetime of all certificates of the site. */
   readonly certificateSeconds?: number | undefined;
-  /** Text that every server gets that joins. */
+  /** The installer's site-wide choices, as text that every joining server receives. */
   readonly setup?: string | undefined;
 }
 
-/** Makes the authority of a new site and the identities of its first server. A folder that has them stays as it is. */
+/** Creates a new site's CA and its first server's certificates. Changes nothing if the folder has them already. */
 export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
   const { folder, name, ports = PORTS, certificateSeconds = CERTIFICATE_SECONDS.usual, setup = "" } = options;
   const known = readServer(folder);
@@ -98,7 +98,7 @@ export async function foundSite(options: FoundOptions): Promise<ServerRecord> {
   return server;
 }
 
-/** Waits for the founder's Manager, and records the server. */
+/** Waits until the first server's Manager is up, and registers that server in the replicated state. */
 export async function registerFounder(options: {
   readonly folder: string;
   readonly timeoutMs?: number;
@@ -119,9 +119,9 @@ export async function registerFounder(options: {
 export interface JoinOptions extends NewServer {
   /** A Manager of the site: "host" or "host:port". */
   readonly endpoint: string;
-  /** Null: the server is a member, whose key is proof enough. */
+  /** Join token. Null: the server has joined before, and authenticates with its key. */
   readonly token: string | null;
-  /** True: that member has another address now. */
+  /** True: the server has joined before, and its address has changed. */
   readonly moved?: boolean | undefined;
   /** Default: all that the token grants. */
   readonly roles?: readonly ServerRole[] | undefined;
@@ -158,7 +158,7 @@ export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
       return (await (isTrial ? client.read(enrolment.join, request) : client.changeAgain(enrolment.join, request)))
         .response;
     });
-  // A trial first: a refusal leaves no file, and its answer names the Managers to ask if this one dies.
+  // Dry run first: a refusal then leaves no files, and the response lists other Managers in case this one dies.
   const first = [endpoint, ...(options.token === null ? knownManagers(folder) : [])];
   const trial = await ask(readServerFile(folder, SERVER_FILES.key) ?? newKey(), first, true).catch(
     (caught: unknown) => {
@@ -186,7 +186,7 @@ export interface LeaveOptions {
 }
 
 /**
- * Resolves when the server's Manager may stop, with the servers that vote then. The site never accepts the key again.
+ * Resolves with the remaining voters once the server's Manager may stop. The site never accepts the server's key again.
  * Rejects with `facts.isLast` for the only server of a site.
  */
 export async function leaveSite(options: LeaveOptions): Promise<{ readonly voters: readonly string[] }> {
@@ -195,7 +195,7 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
   const pin = readServer(folder) === null ? contact?.pin : pinIn(folder);
   if (key === null || pin === undefined) return { voters: [] }; // no Manager has seen the key
   const known = knownManagers(folder);
-  // The server's own Manager is asked last, because it has no news if it was removed while it was off.
+  // Try the server's own Manager last: its state is stale if it was removed while it was down.
   const endpoints = [...known.slice(1), ...known.slice(0, 1), ...(contact === null ? [] : [contact.endpoint])];
   return withPin(pin, endpoints, timeoutMs, async (client, present) => {
     const { response } = await client.changeAgain(enrolment.leave, { proof: proofOf(key, "leave", present), dryRun });
@@ -211,8 +211,8 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
 }
 
 /**
- * Lets the server trust the CA with this pin, and returns false if no Manager of its site has that. It needs no
- * majority. The server's processes then renew their certificates.
+ * Makes the server trust the CA with this pin. Returns false if no Manager of its site has that CA. It needs no quorum.
+ * The server's processes then renew their certificates.
  */
 export async function trustPin(folder: string, pin: string, managers: readonly string[] = []): Promise<boolean> {
   const site = `URI:spiffe://${trustDomainOf(readServer(folder)?.clusterId ?? "")}`;
@@ -225,7 +225,7 @@ export async function trustPin(folder: string, pin: string, managers: readonly s
   return true;
 }
 
-/** Asks for the turn to restart MUX and Host Agent, or ends it. Returns the server that has it instead; "": none. */
+/** Acquires, or with `done` releases, the site-wide lock for restarting MUX and agent. Returns another holder or "". */
 export function separateKeys(folder: string, { done }: { readonly done: boolean }): Promise<string> {
   const key = requireServerFile(folder, SERVER_FILES.key);
   return withPin(pinIn(folder) ?? "", knownManagers(folder), TIMEOUT_MS, async (client, pin) => {
@@ -234,7 +234,7 @@ export function separateKeys(folder: string, { done }: { readonly done: boolean 
   });
 }
 
-/** Works with the Managers whose CA has the pin, or is the successor of that CA. */
+/** Runs `work` with a client that trusts only the CA with this pin, or the successor of that CA. */
 function withPin<Result>(
   pin: string,
   endpoints: readonly string[],
@@ -254,7 +254,7 @@ function pinIn(folder: string): string | undefined {
   return ca === null ? undefined : pinOf(new X509Certificate(ca).publicKey);
 }
 
-/** Returns the key of the folder, and makes both if they are missing. */
+/** Returns the server's private key. Creates the folder and the key if they are missing. */
 async function storedKey(folder: string): Promise<string> {
   const known = readServerFile(folder, SERVER_FILES.key);
   if (known !== null) return known;
@@ -276,7 +276,7 @@ function recordOf(answer: ananta.v1.Enrolment, before: ServerRecord | null): Ser
   const { name, address, roles, nodeId } = answer.server!; // every answer has it
   const { clusterId, clusterEpoch, certificateSeconds, setup, featureLevel } = answer;
   const isFounder = before?.isFounder === true && before.nodeId === nodeId;
-  // A Manager compares its settings with these, to tell which addresses an operator has chosen.
+  // Keep the stored replica addresses: a Manager compares its settings with them to detect an operator's overrides.
   const isSameManager = nodeId !== 0 && before?.nodeId === nodeId && before.clusterEpoch === clusterEpoch;
   const replicas = (isSameManager ? before : answer).replicas.map(({ nodeId: id, raftAddress, apiAddress }) => ({
     nodeId: id,

@@ -1,4 +1,4 @@
-/** Makes tokens. The secret is drawn here, and the Managers get only its hash. */
+/** Creates join tokens. The secret is generated here, and the Managers get only its hash. */
 import { randomBytes } from "node:crypto";
 import type { Client } from "../client/client.js";
 import { servers } from "../client/methods.js";
@@ -6,7 +6,7 @@ import { AnantaError } from "../core/errors.js";
 import { type ServerRole, TOKEN_ID_BYTES, TOKEN_SECRET_BYTES, tokenText } from "../core/join-token.js";
 import { secretHashOf } from "../runtime/key-proof.js";
 
-/** Port of the Managers' API where an address has none. */
+/** Default port of the Managers' API. */
 export const API_PORT = 7_400;
 
 const OLDER_MANAGER = "the Manager knows no tokens of tenants; upgrade the site";
@@ -21,7 +21,7 @@ export interface TokenOptions {
   readonly usesMax?: number | undefined;
   /** Number of servers that may get the role manager. Default 0: any number. */
   readonly managersMax?: number | undefined;
-  /** The only tenant that the roles operator and host count for. Default: all. */
+  /** Restricts the roles operator and host to this tenant. Default: all tenants. */
   readonly tenant?: string | undefined;
 }
 
@@ -47,11 +47,11 @@ export async function createToken(client: Client, options: TokenOptions = {}): P
     tenant,
   };
   const { token, pin, apiAddress } = (await client.changeAgain(servers.createToken, request)).response;
-  // An older Manager has made one for all tenants. Its secret ends here.
+  // An older Manager ignores `tenant`, and has created an unrestricted token. Throwing discards its secret.
   if (tenant !== "" && token?.tenant !== tenant) throw new AnantaError("FAILED_PRECONDITION", OLDER_MANAGER);
   const text = tokenText({ id, secret, pin });
   const port = `:${API_PORT}`;
-  // Brackets of IPv6 mean something to a shell.
+  // Omit the default port, and with it the brackets of an IPv6 address, which a shell would expand.
   const endpoint = apiAddress.endsWith(port) ? apiAddress.slice(0, -port.length).replaceAll(/[[\]]/g, "") : apiAddress;
   return { id, text, expiresAtMs: token?.expiresAtMs ?? 0, joinCommand: `ananta join ${endpoint} ${text}` };
 }

@@ -1,4 +1,4 @@
-/** AddressPool: addresses from which the Managers choose that of a Vip (docs/internals/decisions/0108). */
+/** AddressPool: addresses that the Managers allocate to Vips (docs/internals/decisions/0108). */
 import { type AddressFamily, parseIpAddress } from "../core/address.js";
 import {
   type AddressRange,
@@ -164,7 +164,7 @@ export const ADDRESS_POOL: Definition<AddressPoolSpec> = {
 
 const parsed = new WeakMap<AddressPoolSpec, readonly AddressRange[]>();
 
-/** Valid ranges of the pool in their order; with `family` only those of that one. */
+/** Returns the pool's valid ranges in order, optionally only those of one `family`. */
 export function rangesOf(pool: AddressPoolSpec, family?: AddressFamily): readonly AddressRange[] {
   const ranges = parsed.get(pool) ?? pool.addresses.flatMap((written) => parseRange(written) ?? []);
   parsed.set(pool, ranges);

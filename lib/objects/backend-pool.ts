@@ -25,15 +25,15 @@ import type { Complain } from "./problems.js";
 import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins } from "./unchecked.js";
 
-/** Maximum number of members of a pool. With all their fields they are half of what one request stores. */
+/** Maximum number of members of a pool. With all fields set, they fill half of the size limit of one request. */
 export const POOL_MEMBERS_MAX = 10_000;
-/** The same below `LEVEL_OF.growingPools`. */
+/** Maximum number of members below feature level `LEVEL_OF.growingPools`. */
 export const FIXED_MEMBERS_MAX = 655;
 const MAX_MEMBERS_DEFAULT = 100;
-/** Highest limit of one member's connections. */
+/** Highest value of a member's `maxConnections`. */
 export const CONNECTIONS_MAX = 1_000_000;
 export const SLOW_START_SECONDS_MAX = 3_600;
-/** Default and limit of the time of affinity in Kubernetes. `expose` has the same default. */
+/** Default and maximum of session affinity, as in Kubernetes. `ananta expose` has the same default. */
 export const AFFINITY_SECONDS = { usual: 10_800, max: 86_400 } as const;
 /** Maximum number of hosts that a pool names as carriers. */
 export const CARRIERS_MAX = 8;
@@ -214,7 +214,7 @@ const spec = record(
       {
         field: "tcpOnDown",
         what: "a health check, or another way for a member to go down",
-        // Below that level, a member of a silent host only drains in a pool that fails open.
+        // Below `memberFacts`, a member of an unresponsive host drains instead of going down if the pool fails open.
         isMet: ({ probe, allDown, members }, { level }) =>
           level >= LEVEL_OF.memberFacts ||
           probe !== null ||
@@ -248,7 +248,7 @@ export const BACKEND_POOL: Definition<BackendPoolSpec> = {
 
 const isBackup = ({ role }: PoolMember): boolean => role === "backup";
 
-/** Specs are never modified. */
+/** Cache for `agentlessMembers`. Specs are immutable, so entries never become stale. */
 const agentlessOf = new WeakMap<BackendPoolSpec, readonly PoolMember[]>();
 
 /** Cached, because it is needed for every rule that names the pool. */
@@ -258,7 +258,7 @@ export function agentlessMembers(pool: BackendPoolSpec): readonly PoolMember[] {
   return found;
 }
 
-/** Number of members that plans must allow for. */
+/** Number of members for which hash tables and guaranteed SNAT ports are sized. */
 export function plannedMembers({ members, maxMembers }: BackendPoolSpec): number {
   return Math.max(maxMembers, members.length);
 }

@@ -1,9 +1,9 @@
-/** `address` of a Vip that states none. The Managers fill it in, so a stored Vip always has one. */
+/** Helpers for a Vip without an `address`. The Managers allocate one, so a stored Vip always has an address. */
 import type { IpAddress } from "../core/brands.js";
 import type { ApplyObject } from "./kinds.js";
 import { NO_ADDRESS } from "./vip.js";
 
-/** Returns null for other kinds. */
+/** Returns a Vip's address; null for other kinds of objects. */
 export const addressOf = ({ object }: ApplyObject): IpAddress | null =>
   object.kind === "Vip" ? object.spec.address : null;
 

@@ -22,7 +22,7 @@ export interface LaterPart {
   /** Such as "kind MirrorSession" or "spec.reach". */
   readonly path: string;
   readonly level: number;
-  /** Words before "needs feature level", if the field itself does not need it: "more than 655". */
+  /** Start of the message before "needs feature level", if only the value needs the level: "more than 655". */
   readonly subject?: string;
 }
 
@@ -33,7 +33,7 @@ export interface Definition<Spec> {
   /** Names on the command line, besides the kind in lower case and its plural. Help texts show the first. */
   readonly aliases: readonly string[];
   readonly spec: Field<Spec>;
-  /** Finds values that need a higher level than their fields. The log's own checks refuse them below it. */
+  /** Finds a value that needs a higher feature level than its field. Below it, the state machine also refuses it. */
   readonly laterPart?: (spec: Spec) => LaterPart | null;
   /** Columns of `ananta get`, and those that `-o wide` adds. */
   readonly columns: Columns<Spec>;

@@ -8,7 +8,7 @@ import { isEqual } from "../core/equal.js";
 import { namerOf } from "./member-names.js";
 import { isMapping } from "./unchecked.js";
 
-/** The part of an object that a generation fixes. */
+/** The part of an object that is constant within one generation. */
 export interface Version {
   readonly labels: Readonly<Record<string, string>>;
   readonly spec: object;
@@ -45,9 +45,9 @@ function differences(path: string, before: unknown, after: unknown): readonly Fi
 }
 
 export interface Merged {
-  /** Version with the changes of both sides. Where they clash, it has "mine". */
+  /** Version with the changes of both sides. In a conflict, `mine` wins. */
   readonly version: Version;
-  /** Their changes of fields that "mine" has changed in another way. */
+  /** Changes of `theirs` to fields that `mine` has changed differently. */
   readonly clashes: readonly FieldChange[];
 }
 
@@ -92,7 +92,7 @@ const fieldsOf = (record: object): Parts => new Map(Object.entries(record));
 const isMember = (item: unknown): item is { readonly dip: string } =>
   isMapping(item) && typeof item["dip"] === "string";
 
-/** Returns the function that gives the items of these versions of a list their names. */
+/** Returns a function that maps a list's items by name. Names are consistent across all `versions` of the list. */
 function itemsAmong(...versions: readonly (readonly unknown[])[]): (list: readonly unknown[]) => Parts {
   const nameOf = namerOf(...versions.map((list) => list.filter(isMember)));
   return (list) => new Map(list.map((item, at) => [isMember(item) ? nameOf(item) : (itemName(item) ?? `${at}`), item]));

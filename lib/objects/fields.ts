@@ -7,8 +7,8 @@
  *   bytes in the log and in snapshots   manager/state/spec-readers.ts
  *   warnings that it has no effect      needs.ts
  *
- * The log checks only the shape of a spec: names and order of its fields, their types, words and levels. Replicas of
- * different builds must agree on those. Bounds, defaults and `check` apply before the log, and may change at any time.
+ * The state machine checks only a spec's shape: field names, order, types, choices and levels. Replicas of different
+ * builds must agree on those. Bounds, defaults and `check` apply before the proposal, and may change in any release.
  */
 import type { IpAddress, Port } from "../core/brands.js";
 import type { Complain } from "./problems.js";
@@ -24,7 +24,7 @@ interface Options<Default> {
   readonly absentSince?: number;
   /** Name of an earlier field, whose value is stored if a document leaves this one out. */
   readonly sameAs?: string;
-  /** Further rule. It also runs when parts of the value are invalid, so it must accept any content. */
+  /** Additional validation. It also runs when parts of the value are invalid, so it must accept any content. */
   readonly check?: (value: unknown, complain: Complain) => void;
 }
 
@@ -64,7 +64,7 @@ export interface TextForm extends Wording {
 export interface ListForm {
   /** Items in messages, such as "names of SecurityGroups". */
   readonly noun: string;
-  /** The same after a number, if that differs: "groups". */
+  /** Shorter noun for use after a number, such as "groups". Default: `noun`. */
   readonly shortNoun?: string;
   readonly max?: number;
   /** Message about more than `max` items, instead of the usual one. */
@@ -90,7 +90,7 @@ export interface RecordForm<Value = unknown, Name extends string = string> {
   readonly noun: string;
   /** Names of the fields that are stored first. The others follow in their order. */
   readonly storedFirst?: readonly string[];
-  /** If a field has several that are not met, the first one is reported. */
+  /** Conditions under which fields have an effect. Only the first unmet condition of a field is reported. */
   readonly needs?: readonly Need<Value, Name>[];
 }
 
@@ -166,7 +166,7 @@ export function text(noun: string, options: Options<string> & Omit<TextForm, "no
   return { type: "text", noun, ...options };
 }
 
-/** RFC 1123 label. `advice` is for a missing one. */
+/** RFC 1123 label. `advice` is shown when the name is missing. */
 export function name(advice: string, options: Options<string> = {}): Field<string> {
   return { type: "name", advice, ...options };
 }
@@ -204,7 +204,7 @@ export function list<Item extends Field>(
   return { type: "list", noun, item, ...options };
 }
 
-/** A mapping with these fields. With `default: {}`, one that is left out has the defaults of its fields. */
+/** A mapping with these fields. With `default: {}`, an omitted mapping gets the defaults of its fields. */
 export function record<Of extends Fields>(
   noun: string,
   fields: Of,

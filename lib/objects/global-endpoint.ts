@@ -20,7 +20,7 @@ const check = record(
         "Kind of check: a connection, or a GET request. Redirects are not followed; certificates are not verified.",
     }),
     address: host({
-      mayBeLocal: true, // the Managers' settings decide about those
+      mayBeLocal: true, // the Managers' settings allow or forbid local addresses
       absent: "",
       description:
         "IP address or host name that is checked, such as that of a database. Left out: that of the endpoint.",

@@ -42,7 +42,7 @@ const textPayload = (description: string) =>
     default: "",
   });
 
-/** A field of feature level `serviceProbes`. */
+/** Marks a field as added at feature level `serviceProbes`, and says so in its description. */
 const later = <Of extends Field>(field: Of) =>
   since(LEVEL_OF.serviceProbes, {
     ...field,
@@ -51,7 +51,7 @@ const later = <Of extends Field>(field: Of) =>
 
 const QUERY_TYPES = ["A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT"] as const;
 
-/** Needs of the fields that only some protocols use. */
+/** Conditions for the "has no effect" warnings about fields that only some protocols use. */
 const PROTOCOL_NEEDS = [
   ...new Set(HEALTH_CHECK_PROTOCOL_NAMES.flatMap((name) => HEALTH_CHECK_PROTOCOLS[name].uses)),
 ].flatMap((field): Need<{ readonly protocol: HealthCheckProtocol }, typeof field>[] => {

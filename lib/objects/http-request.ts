@@ -1,4 +1,4 @@
-/** Fields of the HTTP request of a probe or a check. */
+/** Fields of the HTTP request in the health checks of BackendPools and GlobalEndpoints. */
 import { list, text } from "./fields.js";
 import { type Complain, show } from "./problems.js";
 

@@ -33,10 +33,10 @@ export type ObjectSpec = { [Kind in ObjectKind]: { readonly kind: Kind; readonly
 /** Kinds in the order of messages and docs. */
 export const KINDS = Object.keys(DEFINITIONS) as readonly ObjectKind[];
 
-/** Kinds whose objects are named by others, each before the kinds that name it. */
+/** Kinds that other objects refer to. Each comes before the kinds that refer to it. */
 const REFERENCED: readonly ObjectKind[] = ["Tenant", "AddressPool", "SecurityGroup", "BackendPool"];
 
-/** Kinds in the order in which objects are stored. Snapshots have it, so it must not change among existing kinds. */
+/** Kinds in storage order. Snapshots depend on this order, so it must not change among existing kinds. */
 export const OBJECT_KINDS: readonly ObjectKind[] = [...new Set([...REFERENCED, ...KINDS])];
 
 /** Text for messages: "Vip, BackendPool, ... or AddressPool". */
@@ -44,7 +44,7 @@ export const KIND_WORDS = alternatives(KINDS);
 
 export const isKind = (word: unknown): word is ObjectKind => KINDS.some((kind) => kind === word);
 
-/** The caller passes only specs of this kind to its columns. */
+/** Erases the spec's type, so the caller must pass only specs of this kind to the definition's functions. */
 export const definitionOf = (kind: ObjectKind): Definition<unknown> => DEFINITIONS[kind] as Definition<unknown>;
 
 export interface ObjectRef {

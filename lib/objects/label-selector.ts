@@ -28,7 +28,7 @@ export function selectorOf(text: string): LabelSelector {
   return parsed.selects;
 }
 
-/** The problem names the first invalid part. */
+/** Parses a selector, or returns a problem that names its first invalid part. */
 export function parseSelector(text: string): { readonly selects: LabelSelector } | { readonly problem: string } {
   const requirements: LabelSelector[] = [];
   // Commas within parentheses separate values.

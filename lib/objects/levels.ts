@@ -13,7 +13,7 @@ export function laterPart({ kind, spec }: ObjectSpec, level: number): LaterPart 
   return own !== null && level < own.level ? own : laterField(definition.spec, spec, "spec", level);
 }
 
-/** Level that this value of the field needs, without the fields inside it. */
+/** Feature level that this value of the field needs, ignoring nested fields. */
 export function levelOf(field: Field, value: unknown): number {
   if (field.absentSince !== undefined && value === field.absent) return field.absentSince;
   const word = field.type === "choice" ? field.words.find((known) => known === value) : undefined;

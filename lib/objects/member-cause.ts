@@ -1,7 +1,7 @@
 /**
- * Says why a member of a pool does not take new connections. `serving-members.ts` decides who does; this file explains
- * it for `expose`, `status`, `scope`, the API and the metrics. All of them know what the Managers know. `expose` and
- * `scope` also ask the member's host to try a connection, and so find faults that no health check looks for.
+ * Explains why a pool member gets no new connections, for `expose`, `status`, `scope`, the API and the metrics.
+ * `serving-members.ts` makes the decision itself. All callers use the Managers' state. `expose` and `scope` also ask
+ * the member's host to try a connection, and so find faults that no health check looks for.
  */
 
 /** The values of `MemberStatus.health`, which `proto/ananta/v1/operator.proto` explains. */
@@ -13,30 +13,30 @@ export interface KnownFacts {
   readonly health: MemberHealth;
   /** The Managers' reason for a health other than "up". */
   readonly reason: string;
-  /** True if it gets new flows. Absent: the Managers are of an older build. */
+  /** True if the member gets new flows. Absent: the Managers are of an older build. */
   readonly serving?: boolean;
-  /** Another member is the primary, as the pool is meant to be. Absent: no. */
+  /** The member is not up, and that is intended: another member is the primary. */
   readonly isStandby?: true;
-  /** An operator has set its `adminState` to down. */
+  /** An operator has set the member's `adminState` to down. */
   readonly isSetDown: boolean;
-  /** Its health check goes to the port of the service, and is refused. Absent: no. */
+  /** The health check goes to the service's own port, and that port is closed. */
   readonly isRefusing?: true;
-  /** It is down because its host cannot reach the clients. Absent: no. */
+  /** The member is down because its host has no route to the clients. */
   readonly lacksRoute?: true;
-  /** Its service runs only while it is the active member. Absent: no. */
+  /** The pool has `coldStandby`: the service runs only on the active member. */
   readonly isCold?: true;
-  /** It is out because one of the pool's commands has failed, or the service that it has started. Absent: no. */
+  /** The member is down because a pool command has failed, or the service that the command has started. */
   readonly hasFailedRole?: true;
-  /** It is agentless, and no agent runs it. Absent: no. */
+  /** The member is agentless: other hosts (carriers) forward its connections. */
   readonly isCarried?: true;
-  /** Only the host's findings count, as for a port of inbound NAT. Absent: no. */
+  /** The member's health is ignored, as for an inbound NAT port. Only the host's findings count. */
   readonly ignoresHealth?: true;
 }
 
-/** Findings of the member's host about one connection. */
+/** Result of a test connection that the member's host has tried. */
 export interface HostFindings {
   readonly host: string;
-  /** False: the host did not answer the question, and the fields below are empty. */
+  /** False: the host did not respond, and the fields below are empty. */
   readonly answered: boolean;
   /** Port of the backend that the service's packets get; 0: none. */
   readonly port: number;
@@ -44,7 +44,7 @@ export interface HostFindings {
   readonly drop: string;
   /** Ports of the backend that the host tried, the service's port first. */
   readonly ports: readonly { readonly port: number; readonly result: string }[];
-  /** Connections that wait for the service to accept them, and those dropped during the test because too many did. */
+  /** Length of the service's accept queue, and the number of connections dropped during the test as it was full. */
   readonly waiting: number;
   readonly queueFull: number;
 }
@@ -79,7 +79,7 @@ export interface MemberCause {
   /** Says what is wrong, without the member's name: "nothing listens on port 8080". */
   readonly text: string;
   readonly remedy: string;
-  /** True if the operator wants it so: the member drains, is set down, or stands by. */
+  /** True if the operator intends this state: the member drains, is set down, or is a standby. */
   readonly isIntended: boolean;
 }
 
@@ -87,7 +87,7 @@ const cause = (code: MemberCode, text: string, isIntended = false): MemberCause 
   return { code, text, remedy: REMEDIES[code], isIntended };
 };
 
-/** Returns null for a member that serves without a fault. The first cause on a packet's way decides. */
+/** Returns null for a member that serves without a fault. Of several causes, the first on a packet's path wins. */
 export function memberCause(known: KnownFacts, found: HostFindings | null = null): MemberCause | null {
   const { health, reason, ignoresHealth } = known;
   if (health === "no-host" && known.isCarried) return cause("no-carrier", reason);
@@ -108,7 +108,7 @@ export function memberCause(known: KnownFacts, found: HostFindings | null = null
   return cause(isClosed ? "not-listening" : "probe-down", `the health check fails: ${reason}`);
 }
 
-/** `shouldServe` false: the host is right if it keeps packets from a member that is not the active one. */
+/** `shouldServe` false: a `not_active` drop is expected, and is no fault. */
 function dropCause({ host, answered, drop }: HostFindings, shouldServe: boolean): MemberCause | null {
   if (!answered) return cause("host-silent", `host ${host} did not answer the Managers in time`);
   if (drop === "" || (drop === "not_active" && !shouldServe)) return null;
@@ -134,7 +134,7 @@ function portCause({ port, ports, waiting, queueFull }: HostFindings, known: Kno
   return service?.result === "silent" ? cause("machine-silent", `port ${port} does not answer`) : null;
 }
 
-/** Other ports show a wrong one in the rule only if no member serves that of the rule. */
+/** Number of tested ports to consider. Other open ports suggest a wrong rule only if its port is open on no member. */
 export const triedPorts = (all: readonly Pick<HostFindings, "ports">[]): number =>
   all.some(({ ports }) => ports[0]?.result === "open") ? 1 : Infinity;
 
@@ -154,7 +154,7 @@ interface MemberStatus {
   readonly agentless?: boolean | null;
 }
 
-/** Hosts on which a member works: its own, or those of its carriers that are as healthy as it is. */
+/** Hosts through which a member serves: its own or, if it is agentless, the carriers that report the same health. */
 export const workingHosts = ({ host, health, agentless, carriers }: PlacedStatus): readonly string[] =>
   agentless ? carriers.flatMap((one) => (one.health === health ? one.host : [])) : [host];
 
@@ -163,10 +163,10 @@ interface PlacedStatus extends MemberStatus {
   readonly carriers: readonly { readonly host: string; readonly health: string }[];
 }
 
-/** True for the reasons of `agent/health/role-changes.ts`. */
+/** True if the failure reason comes from a role change (`agent/health/role-changes.ts`). */
 const isOfRole = (reason: string): boolean => /^(command |its check fail)/.test(reason);
 
-/** `at` is the member's index in the pool's status. A health that only a later build knows counts as "down". */
+/** `at` is the member's index in the pool's status. An unknown health, from a later build, counts as "down". */
 export function knownFacts(spec: PoolSpec, member: MemberStatus, at: number): KnownFacts {
   const { health, reason, serving, standby, verdict } = member;
   return {

@@ -4,7 +4,7 @@ import { flag, name, record, seconds, since, type ValueOf } from "./fields.js";
 import type { Complain } from "./problems.js";
 import { fieldOf, isMapping } from "./unchecked.js";
 
-/** Maximum number of members of a pool with commands. The host of each gets the addresses of all. */
+/** Maximum number of members of a pool with commands. Each member's host gets the addresses of all members. */
 export const COMMANDED_MEMBERS_MAX = 32;
 
 const NEEDS_LEVEL = `Needs feature level ${LEVEL_OF.memberCommands} of the cluster.`;
@@ -39,7 +39,7 @@ export const memberCommands = since(
 
 export type MemberCommands = NonNullable<ValueOf<typeof memberCommands>>;
 
-/** A failed command takes its member out as a failed health check does, so nothing may override that check. */
+/** Validates `commands`. A failed command is reported as a failed health check, so nothing may override the check. */
 export function checkCommands(pool: unknown, complain: Complain): void {
   if (!isMapping(pool) || !isMapping(pool["commands"])) return;
   const { commands, singleActive, probe, allDown } = pool;

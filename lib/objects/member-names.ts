@@ -1,4 +1,4 @@
-/** Names of a pool's members. A member is known by its address, and also by its port if others have that address. */
+/** Names of a pool's members: the address, plus the port if several members share the address. */
 
 interface Named {
   readonly dip?: string | null | undefined;
@@ -19,8 +19,8 @@ export function sharedAddresses(members: readonly Named[]): ReadonlySet<string> 
 }
 
 /**
- * Returns the function that names the members in these versions of a pool. Two members have one name if the second is a
- * later state of the first.
+ * Returns a function that names the members in these versions of a pool. A member has the same name in all versions, so
+ * that they can be compared.
  */
 export function namerOf(...versions: readonly (readonly Named[])[]): (member: Named) => string {
   const shared = new Set(versions.flatMap((members) => [...sharedAddresses(members)]));

@@ -49,7 +49,7 @@ function hasNeeds(field: Field): boolean {
   return field.type === "record" && (field.needs !== undefined || Object.values(field.fields).some(hasNeeds));
 }
 
-/** Calls `action` for each value at the end of these names. Lists on the way count with all their items. */
+/** Calls `action` for each value at the field path `names`. For a list along the path, it visits every item. */
 function follow(start: Place, names: readonly string[], action: (place: Place) => void): void {
   const [key, ...rest] = names;
   if (key === undefined) action(start);
@@ -60,7 +60,7 @@ function follow(start: Place, names: readonly string[], action: (place: Place) =
     });
 }
 
-/** Calls `action` for a record that is not left out, or for each one of a list. */
+/** Calls `action` for a record unless it is absent, or for each record of a list. */
 function eachRecord(place: Place, action: (record: Place) => void): void {
   const { field, value } = place;
   if (field.type === "list" && Array.isArray(value))

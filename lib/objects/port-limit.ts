@@ -25,7 +25,7 @@ export function withMaxPorts(wanted: ApplyObject, maxPorts: number): ApplyObject
   return { ...wanted, object: { kind, spec: { ...spec, outbound: { ...spec.outbound, maxPorts } } } };
 }
 
-/** Takes back the default that the validation of `document` has filled in. */
+/** Resets `maxPorts` to `NOT_STATED` if `document` omits it, undoing the default that validation has filled in. */
 export function asStated(wanted: ApplyObject, document: unknown): ApplyObject {
   let value = document;
   for (const key of ["spec", "outbound", "maxPorts"]) value = isMapping(value) ? value[key] : null;

@@ -4,8 +4,8 @@ import type { Problem } from "./problems.js";
 import { isMapping } from "./unchecked.js";
 
 /**
- * Causes that clients tell apart, with the words that a replica writes for each. A refusal is a stored answer in the
- * replicated state, so at a released feature level it can neither get a field for the cause nor change these words.
+ * Causes that clients distinguish, each with the text that identifies it in a replica's message. Refusals are stored in
+ * the replicated state, so a released feature level can neither add a field for the cause nor change these texts.
  */
 export const WORDS_OF_CAUSE = {
   "no-object": "it does not exist",
@@ -22,7 +22,7 @@ export interface ServerProblem extends Problem {
   readonly object: number;
   /** Stable code of the problem; "" when the server sent none. */
   readonly code: string;
-  /** Null: none that a client tells apart. */
+  /** Null: the message matches none of `WORDS_OF_CAUSE`. */
   readonly cause: ProblemCause | null;
 }
 

@@ -18,20 +18,20 @@ import { protocolNumber, protocolsOf, type VipSpec } from "./vip.js";
 const PROMISED_SHARE_MAX = 0.75;
 
 export interface SnatArithmetic {
-  /** Ports of the VIP that no rule holds, for the protocol that has fewer. */
+  /** Number of VIP ports left for SNAT by rules and inbound NAT; the lower number of TCP and UDP. */
   readonly stockPorts: number;
-  /** Maximum number of DIPs that may own ports: all pools at their `maxMembers`, or beyond it as they are. */
+  /** Maximum number of DIPs that may own ports: the sum of each pool's `maxMembers`, or its size if that is larger. */
   readonly dipsMax: number;
   /** Current number of members. */
   readonly dips: number;
   readonly promisedPorts: number;
   /** Ports per DIP when all own the same number of ranges; 0 without DIPs. */
   readonly portsPerDip: number;
-  /** Number of such VIPs that the guaranteed minimums need; at most 1: one VIP suffices. */
+  /** Number of VIPs like this one that the guaranteed `minPorts` need. At most 1: this VIP suffices. */
   readonly vipsNeeded: number;
 }
 
-/** `pools` are those that `outbound` names, each once. */
+/** `pools`: the pools that the VIP's `outbound` names, without duplicates. */
 export function snatArithmetic(vip: VipSpec, pools: readonly BackendPoolSpec[]): SnatArithmetic {
   const stockPorts = Math.min(stockOf(vip, 6), stockOf(vip, 17));
   const dipsMax = pools.reduce((sum, pool) => sum + plannedMembers(pool), 0);
@@ -51,7 +51,7 @@ export function snatArithmetic(vip: VipSpec, pools: readonly BackendPoolSpec[]):
 const stockOf = (vip: VipSpec, protocol: SnatProtocol): number =>
   (RANGES_PER_SPACE - heldRanges(vip, protocol).size) * PORTS_PER_RANGE;
 
-/** SNAT ranges with a port of the Vip's rules or inbound NAT. */
+/** SNAT port ranges that contain a port of the Vip's rules or inbound NAT, and so cannot be granted. */
 export function heldRanges(vip: VipSpec, protocol: SnatProtocol): ReadonlySet<number> {
   const held = new Set<number>();
   const hold = (first: number, last: number): void => {

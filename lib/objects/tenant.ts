@@ -41,7 +41,7 @@ export type TenantSpec = ValueOf<typeof spec>;
 export const isInNetworks = ({ agentlessNetworks = [] }: TenantSpec, address: IpAddress): boolean =>
   agentlessNetworks.flatMap((text) => parsePrefix(text) ?? []).some((network) => prefixContains(network, address));
 
-/** Settings of a tenant without an object. The log's decisions depend on them, so they must not change. */
+/** Settings of a tenant without an object. The replicated state machine uses them, so they must not change. */
 export const TENANT_DEFAULTS: TenantSpec = { weight: 1, addressSpaces: [], maxVips: 0, maxRulesPerVip: 1_500 };
 
 export const TENANT: Definition<TenantSpec> = {

@@ -28,7 +28,7 @@ import { groupNames } from "./security-group.js";
 import { fieldOf, findTwins, isMapping, isNamed } from "./unchecked.js";
 
 const RULES_MAX = 1_500;
-/** Maximum number of ports of one rule. Each is a row at every MUX, and for each member at its host. */
+/** Maximum number of ports of one rule. Each port costs a table row in every MUX, and one per member on its host. */
 const RANGE_PORTS_MAX = 16_385; // FreeSWITCH uses 16384 to 32768
 
 /** Value of `address` in a request that leaves it to the Managers; see `chosen-address.ts`. */
@@ -344,7 +344,7 @@ export const VIP: Definition<VipSpec> = {
   },
 };
 
-/** IANA protocol numbers; 0 stands for every protocol. */
+/** IANA protocol numbers; 0 means every protocol. */
 export function protocolsOf(protocol: VipRule["protocol"]): readonly (0 | SnatProtocol)[] {
   switch (protocol) {
     case "tcp":
@@ -359,8 +359,8 @@ export function protocolsOf(protocol: VipRule["protocol"]): readonly (0 | SnatPr
 }
 
 /**
- * Returns the rules whose TCP connections follow the hash alone, without redispatch or slow start. These are the rules
- * for ranges, and rules with affinity whose clients must reach the same member on a port that knows only the hash.
+ * Returns the rules whose TCP connections follow the hash alone, without redispatch or slow start: port-range rules,
+ * and affinity rules whose clients must reach the same member as through a hash-only rule of the same pool.
  */
 export function rulesByHash(rules: readonly VipRule[]): ReadonlySet<VipRule> {
   const affine = rules.filter(({ distribution }) => distribution !== "fiveTuple");

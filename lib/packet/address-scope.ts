@@ -1,6 +1,6 @@
 /**
- * Addresses that no router forwards as those of one machine (RFC 6890). NAT has nothing to do with them, and nobody
- * can be answered there. Addresses are four words, see `header.ts`.
+ * Addresses that are not routable unicast addresses (RFC 6890). They are not translated, and no reply can be sent to
+ * them. Addresses are four words, see `header.ts`.
  *
  *     IPv4   0.0.0.0/8, loopback 127/8, link-local 169.254/16, multicast 224/4, reserved and broadcast 240/4
  *     IPv6   unspecified, loopback and IPv4-compatible ::/96, link-local fe80::/10, multicast ff00::/8

@@ -1,13 +1,13 @@
 /**
- * The backend tag on a SYN that its MUX does not simply send to the owner of its Maglev slot. It names the DIP, which
- * may share its locator with others. It has 15 bits: the identification of an outer IPv4 header, or the low bits of an
- * IPv6 flow label. Offloads leave both alone in a single segment. Rules with sticky clients put it on each datagram,
- * too.
+ * The backend tag tells a host which DIP the MUX has chosen for a SYN, if not simply the owner of its Maglev slot.
+ * Several DIPs may share one locator. The field has 15 bits, in the identification of an outer IPv4 header or the low
+ * bits of an IPv6 flow label. Offloads change neither in a single segment. Rules with sticky clients also tag each
+ * datagram.
  *
- *     bit 14      last try: the backend may take any time for its answer
+ *     bit 14      last try: the host does not redispatch the SYN if the backend is slow to answer
  *     bits 0-13   tag of the DIP; 0: the owner of the slot
  *
- * A last try without a tag says that all members are closed, so a refusal goes to the client, too.
+ * A last try without a tag means that the port is closed on all members, so the backend's refusal reaches the client.
  * A host ignores a tag that none of the locator's DIPs has. `lib/linux/bpf/tunnel.h` is the same for the kernel.
  */
 import { updateWord } from "./checksum.js";
@@ -24,7 +24,7 @@ const IPV6_LABEL_END = 2;
 
 export const tagOf = (dipId: number): number => ((dipId >>> 0) % TAG_BITS) + 1;
 
-/** Writes the note into the outer header at `at`. */
+/** Writes the backend tag into the outer header at `at`. */
 export function writeBackendTag(view: DataView, at: number, tag: number): void {
   if (view.getUint8(at) >> 4 === 6) {
     view.setUint16(at + IPV6_LABEL_END, (view.getUint16(at + IPV6_LABEL_END) & ~TAG_FIELD_BITS) | tag);

@@ -18,7 +18,7 @@ export const isPlainEcho = ({ family, headerBytes, fragment }: PacketHeader): bo
     ? headerBytes === IPV4_HEADER_BYTES
     : headerBytes === IPV6_HEADER_BYTES + (isFragment(fragment) ? FRAGMENT_HEADER_BYTES : 0);
 
-/** Changes the copy of a plain request, which begins at `at`. */
+/** Turns a copy of an echo request at `at` into its reply, in place. The request must satisfy `isPlainEcho`. */
 export function turnIntoEchoReply(view: DataView, at: number, { family, headerBytes, fragment }: PacketHeader): void {
   if (family === 4) {
     swapWords(view, at + IPV4_SOURCE, at + IPV4_DESTINATION);
@@ -34,7 +34,7 @@ export function turnIntoEchoReply(view: DataView, at: number, { family, headerBy
   const before = view.getUint16(icmp + ICMP_TYPE);
   view.setUint8(icmp + ICMP_TYPE, family === 4 ? ICMP_ECHO_REPLY : ICMPV6_ECHO_REPLY);
   const sum = updateWord(view.getUint16(icmp + ICMP_CHECKSUM), before, view.getUint16(icmp + ICMP_TYPE));
-  view.setUint16(icmp + ICMP_CHECKSUM, sum || 0xffff); // a message of zeros has only this form of 0
+  view.setUint16(icmp + ICMP_CHECKSUM, sum || 0xffff); // an all-zero message needs 0xffff, not 0
 }
 
 function swapWords(view: DataView, first: number, second: number): void {

@@ -4,13 +4,13 @@
  */
 export const PACKET_FAULTS = [
   "truncated", // shorter than its headers, or than its own length field says
-  "bad_ip_header", // version, header length or total length cannot be
+  "bad_ip_header", // invalid version, header length or total length
   "bad_ip_checksum",
-  "bad_transport_header", // TCP data offset or UDP length cannot be
+  "bad_transport_header", // invalid TCP data offset or UDP length
   "fragment", // not a whole packet
-  "unsupported_protocol", // no ports that we know of
+  "unsupported_protocol", // a protocol whose ports the parser cannot read
   "bad_extension_header", // IPv6: too many, longer than the packet, or of a kind that is refused (RFC 5095)
-  "bad_ip_address", // never valid on a wire: of 0.0.0.0/8, or an IPv4-mapped one of IPv6, which is our tables' form of IPv4
+  "bad_ip_address", // never valid on the wire: 0.0.0.0/8, or IPv4-mapped IPv6 (our tables' form of IPv4)
 ] as const;
 
 export type PacketFault = (typeof PACKET_FAULTS)[number];

@@ -76,7 +76,7 @@ function copyHeader(source: DataView, header: PacketHeader, isLater: boolean, ta
       continue;
     }
     const bytes = option + 1 < offset + headerBytes ? source.getUint8(option + 1) : 0;
-    // invalid option: the receiver judges it by the first fragment
+    // Stop at an invalid option: the receiver still sees it in the first fragment.
     if (bytes < 2 || option + bytes > offset + headerBytes) break;
     if ((kind & OPTION_COPIED) !== 0) {
       for (let i = 0; i < bytes; i++) target.setUint8(at + written + i, source.getUint8(option + i));

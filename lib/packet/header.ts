@@ -17,7 +17,7 @@ export const MAPPED_WORD = 0xffff;
 export class PacketHeader {
   /** Address family, 4 or 6. */
   family = 4;
-  /** Offset of the IP header in the arena. */
+  /** Offset of the IP header in the packet buffer. */
   offset = 0;
   /** Length of the IP header with options or extension headers. The transport header follows it. */
   headerBytes = 0;
@@ -33,7 +33,7 @@ export class PacketHeader {
   fragment = 0;
   /** Identification of the IPv4 header or the IPv6 fragment header, signed. */
   fragmentId = 0;
-  /** Offset of the IPv6 fragment header in the arena; 0: there is none. */
+  /** Offset of the IPv6 fragment header in the packet buffer; 0: there is none. */
   fragmentOffset = 0;
   source0 = 0;
   source1 = 0;
@@ -43,7 +43,7 @@ export class PacketHeader {
   destination1 = 0;
   destination2 = 0;
   destination3 = 0;
-  /** Offset of the transport header in the arena. */
+  /** Offset of the transport header in the packet buffer. */
   transportOffset = 0;
   /**
    * Ports of TCP and UDP. The identifier of an ICMP echo takes the place of a port (RFC 5508 §3): it is the source port

@@ -79,7 +79,7 @@ export function isIcmpError(header: PacketHeader): boolean {
   );
 }
 
-/** True for an error that says why a packet did not arrive. The others advise its sender, as only neighbours may. */
+/** True for an error that says why a packet did not arrive. Excludes redirect and source quench, which only advise. */
 export const isAboutDelivery = (header: PacketHeader): boolean =>
   isIcmpError(header) &&
   (header.family === 6 || (header.icmpType !== ICMP_REDIRECT && header.icmpType !== ICMP_SOURCE_QUENCH));
@@ -89,7 +89,7 @@ export const isPortUnreachable = ({ family, icmpType, icmpCode }: PacketHeader):
     ? icmpType === ICMPV6_UNREACHABLE && icmpCode === ICMPV6_UNREACHABLE_PORT
     : icmpType === ICMP_UNREACHABLE && icmpCode === UNREACHABLE_PORT;
 
-/** Codes for a missing route, host or port. The others say that the sender is denied, or its packet unfit. */
+/** Codes for an unreachable network, host, protocol or port. Other codes mean a prohibited or unsuitable packet. */
 const UNREACHABLE_CODES = [0, 1, 2, UNREACHABLE_PORT];
 const ICMPV6_UNREACHABLE_CODES = [0, 3, ICMPV6_UNREACHABLE_PORT];
 
@@ -141,7 +141,7 @@ export const unreachableBytes = (headerBytes: number, totalBytes: number): numbe
 
 /**
  * Writes an error at `offset` of `target` about the packet at `quotedOffset` of `quoted`, which may be another place of
- * the same arena. There must be room for `unreachableBytes`. Returns the length of the error.
+ * the same buffer. There must be room for `unreachableBytes`. Returns the length of the error.
  */
 export function writeUnreachable(
   target: Uint8Array,
@@ -167,7 +167,7 @@ export function writeUnreachable(
   view.setUint32(at + 4, 0);
   view.setUint16(at + ICMP_NEXT_HOP_MTU, fields.nextHopMtu);
   const quotedBytes = length - IPV4_HEADER_BYTES - ICMP_HEADER_BYTES;
-  for (let i = 0; i < quotedBytes; i++) target[at + ICMP_HEADER_BYTES + i] = quoted[quotedOffset + i]!; // within totalBytes
+  for (let i = 0; i < quotedBytes; i++) target[at + ICMP_HEADER_BYTES + i] = quoted[quotedOffset + i]!; // in bounds
   view.setUint16(at + ICMP_CHECKSUM, checksum(view, at, length - IPV4_HEADER_BYTES));
   return length;
 }
@@ -205,7 +205,7 @@ export function writeIcmpv6Error(
   view.setUint16(at + ICMP_CHECKSUM, 0);
   view.setUint32(at + ICMPV6_MTU, fields.parameter);
   const quotedBytes = messageBytes - ICMP_HEADER_BYTES;
-  for (let i = 0; i < quotedBytes; i++) target[at + ICMP_HEADER_BYTES + i] = quoted[quotedOffset + i]!; // within totalBytes
+  for (let i = 0; i < quotedBytes; i++) target[at + ICMP_HEADER_BYTES + i] = quoted[quotedOffset + i]!; // in bounds
   view.setUint16(at + ICMP_CHECKSUM, ipv6TransportChecksum(view, offset, at, messageBytes, PROTOCOL_ICMPV6));
   return length;
 }

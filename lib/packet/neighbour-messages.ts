@@ -1,10 +1,10 @@
 /**
- * Messages by which machines of a local network find each other's Ethernet addresses: ARP (RFC 826) for IPv4, and
- * neighbour discovery (RFC 4861) for IPv6. All are whole Ethernet frames.
+ * Address resolution on a local network: ARP (RFC 826) for IPv4, and neighbour discovery (RFC 4861) for IPv6. All
+ * messages are whole Ethernet frames.
  *
  *     asker  --"who has 203.0.113.10?" (broadcast or multicast)-->  all
  *     asker  <--"203.0.113.10 is at 02:..."--------------------------  owner
- *     owner  --"203.0.113.10 is at 02:..." (unasked)--------------->  all, which then correct what they remember
+ *     owner  --"203.0.113.10 is at 02:..." (unsolicited)----------->  all, which then update their neighbour caches
  */
 import { formatIpv4 } from "../core/address.js";
 import type { IpAddress, Ipv4 } from "../core/brands.js";
@@ -41,15 +41,15 @@ const BROADCAST = Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 0xff);
 const ALL_NODES = Int32Array.of(0xff02_0000 | 0, 0, 0, 1);
 const ALL_NODES_MAC = Uint8Array.of(0x33, 0x33, 0, 0, 0, 1);
 
-/** A question for the Ethernet address of `target`. */
+/** An ARP request or neighbour solicitation for `target`. */
 export interface NeighbourQuestion {
   readonly target: IpAddress;
   readonly askerMac: Uint8Array;
-  /** Address of the asker. Null: it has none yet, and asks whether `target` is free. */
+  /** Sender's address. Null: the sender has none yet, and probes whether `target` is free. */
   readonly asker: IpAddress | null;
 }
 
-/** Returns the question in an ARP or IPv6 frame, or null if it has none. */
+/** Parses an ARP request or a neighbour solicitation. Returns null for any other frame. */
 export function readNeighbourQuestion(frame: Uint8Array): NeighbourQuestion | null {
   if (frame.length < ARP_BYTES) return null;
   const view = new DataView(frame.buffer, frame.byteOffset, frame.length);
@@ -92,7 +92,7 @@ function readSolicitation(frame: Uint8Array, view: DataView): NeighbourQuestion 
   };
 }
 
-/** Returns the frame that answers a question: the target is at `mac`. */
+/** Returns the ARP reply or neighbour advertisement that says that `target` is at `mac`. */
 export function neighbourAnswer({ target, askerMac, asker }: NeighbourQuestion, mac: Uint8Array): Uint8Array {
   const words = addressWords(target)!; // an IpAddress always parses, as below
   if (isIpv4Words(words[0]!, words[1]!, words[2]!)) {
@@ -104,7 +104,7 @@ export function neighbourAnswer({ target, askerMac, asker }: NeighbourQuestion, 
     : advertisement({ target: words, mac, to: addressWords(asker)!, toMac: askerMac, flags: SOLICITED | OVERRIDE });
 }
 
-/** Returns a frame that tells all machines of the network that `address` is at `mac` (RFC 5227 §3, RFC 4861 §7.2.6). */
+/** Returns a gratuitous ARP or unsolicited advertisement: `address` is at `mac` (RFC 5227 §3, RFC 4861 §7.2.6). */
 export function neighbourAnnouncement(address: IpAddress, mac: Uint8Array): Uint8Array {
   const words = addressWords(address)!; // an IpAddress always parses
   if (!isIpv4Words(words[0]!, words[1]!, words[2]!))
@@ -121,8 +121,8 @@ export function neighbourAnnouncement(address: IpAddress, mac: Uint8Array): Uint
 }
 
 /**
- * Returns a frame that asks whether any machine has `address` (RFC 5227 §2.1.1, RFC 4862 §5.4.2). It names no asker,
- * so it changes nothing that other machines remember.
+ * Returns a frame for duplicate address detection (RFC 5227 §2.1.1, RFC 4862 §5.4.2). Its source address is
+ * unspecified, so it changes no neighbour cache.
  */
 export function neighbourProbe(address: IpAddress, mac: Uint8Array): Uint8Array {
   const words = addressWords(address)!; // an IpAddress always parses, as below
@@ -136,12 +136,12 @@ export function neighbourProbe(address: IpAddress, mac: Uint8Array): Uint8Array 
   return discoveryFrame(body, { from: new Int32Array(4), mac, to: group, toMac });
 }
 
-/** A machine's statement that it has `address`. */
+/** An ARP reply or neighbour advertisement: its sender claims `address`. */
 export interface NeighbourClaim {
   readonly address: IpAddress;
   /** As text, "02:00:00:00:00:01". */
   readonly mac: string;
-  /** True for the answer to a question, in a frame to all machines. */
+  /** True for a solicited reply that was sent to the Ethernet broadcast address. */
   readonly isBroadcastAnswer: boolean;
 }
 
@@ -162,7 +162,7 @@ export function readNeighbourClaim(frame: Uint8Array): NeighbourClaim | null {
   return { address: ipv6At(view, TARGET_AT), mac: macAt(MAC_BYTES), isBroadcastAnswer: isBroadcast && isAnswer };
 }
 
-/** Returns the multicast group in which the owner of an IPv6 address is asked for it (RFC 4291 §2.7.1). */
+/** Returns the solicited-node multicast group of an IPv6 address (RFC 4291 §2.7.1). */
 export function solicitedNodeGroup(address: IpAddress): IpAddress {
   const last = addressWords(address)![3]!; // an IpAddress always parses
   return formatWords(0xff02_0000 | 0, 0, 1, 0xff00_0000 | (last & 0xff_ffff));

@@ -64,7 +64,7 @@ export const isAboutReceiver = (header: PacketHeader, quoted: PacketHeader): boo
   quoted.source1 === header.destination1 &&
   quoted.source0 === header.destination0;
 
-/** Swaps source and destination, to get from a reply to the flow as the client's packets have it. */
+/** Swaps source and destination, which turns the five-tuple of a reply into that of the client's packets. */
 export function reverseFlow(header: PacketHeader): void {
   const { source0, source1, source2, source3, sourcePort } = header;
   header.source0 = header.destination0;

@@ -41,7 +41,7 @@ const OPTION_MSS = 2;
 const OPTION_MSS_BYTES = 4;
 const OPTION_WINDOW_SCALE = 3;
 const OPTION_WINDOW_SCALE_BYTES = 3;
-/** Larger values count as this one (RFC 7323 §2.3). */
+/** Maximum window scale. Larger values are clamped to it (RFC 7323 §2.3). */
 const WINDOW_SCALE_MAX = 14;
 const OPTION_TIMESTAMPS = 8;
 const OPTION_TIMESTAMPS_BYTES = 10;
@@ -62,7 +62,7 @@ export function parseTcp(view: DataView, header: PacketHeader): number {
 
 /**
  * Offset of an option in the segment of a parsed packet, or -1. The option must have the length `bytes`. An invalid
- * option ends the search: the receiver judges it, not we.
+ * option ends the search: rejecting it is left to the receiver.
  */
 function findOption(
   view: DataView,

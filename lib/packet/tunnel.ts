@@ -1,5 +1,5 @@
 /**
- * The tunnel between MUXes and hosts. It has two formats, and every receiver takes both:
+ * The tunnel between MUXes and hosts. It has two formats, and every receiver accepts both:
  *
  *     IP-in-IP      [ IP | inner packet ]                  RFC 2003, RFC 2473
  *     GRE-in-UDP    [ IP | UDP | GRE | inner packet ]      RFC 8086
@@ -29,7 +29,7 @@ export const IP_IN_IP = 1;
 export const GRE_IN_UDP = 2;
 export type TunnelFormat = typeof IP_IN_IP | typeof GRE_IN_UDP;
 
-/** A set of formats that is not empty, as their sum. */
+/** A non-empty set of tunnel formats, as a bit mask. */
 export type TunnelFormats = TunnelFormat | typeof BOTH_FORMATS;
 export const BOTH_FORMATS = 3;
 
@@ -64,7 +64,7 @@ export class TunnelWriter {
   hash = 0;
   ttl = OUTER_TTL;
 
-  /** Describes the next packet. Its outer TTL is the initial one. */
+  /** Sets the fields for the next packet, and resets the outer TTL to `OUTER_TTL`. */
   set(format: TunnelFormat, family: number, tos: number, hash: number): this {
     this.format = format;
     this.family = family;
@@ -80,7 +80,7 @@ export class TunnelWriter {
     writeOuterHeader(view, at, source, destination, this.tos, payloadBytes, this.#protocol(), this.ttl);
   }
 
-  /** The same between two IPv6 addresses, each the four words at an offset of a table. */
+  /** Like `writeIpv4`, for IPv6. Each address is the four words at an offset of an array. */
   writeIpv6(
     view: DataView,
     at: number,
@@ -106,7 +106,7 @@ export class TunnelWriter {
     );
   }
 
-  /** The same between two addresses of either family, four words each. */
+  /** Like `writeIpv4`, for addresses of either family, four words each. */
   write(view: DataView, at: number, from: Int32Array, to: Int32Array, innerBytes: number): void {
     if (isIpv4Words(to[0]!, to[1]!, to[2]!)) this.writeIpv4(view, at, from[3]!, to[3]!, innerBytes);
     else this.writeIpv6(view, at, from, 0, to, 0, innerBytes);
@@ -131,8 +131,8 @@ export class TunnelWriter {
 // ---- reading; `outer` is a parsed IP header ----
 
 /**
- * Family of the packet in the tunnel, 4 or 6. 0: this is no tunnel packet. Fragments of a datagram are none, because
- * senders never fragment an outer packet.
+ * Family of the inner packet, 4 or 6; 0: not a tunnel packet. A fragment of a UDP datagram gives 0, because senders
+ * never fragment an outer packet.
  */
 export function tunnelledFamily(view: DataView, outer: PacketHeader): number {
   if (outer.protocol !== PROTOCOL_UDP) return innerFamily(outer.protocol);
@@ -143,7 +143,7 @@ export function tunnelledFamily(view: DataView, outer: PacketHeader): number {
   return gre === GRE_IPV4 ? 4 : gre === GRE_IPV6 ? 6 : 0;
 }
 
-/** True if the packet is addressed to the end of a tunnel, whatever it contains. ICMP errors may quote no more. */
+/** True if protocol and port are a tunnel's. It ignores the contents, which an ICMP error may not have quoted. */
 export function isToTunnel(view: DataView, outer: PacketHeader): boolean {
   if (outer.protocol !== PROTOCOL_UDP) return innerFamily(outer.protocol) !== 0;
   const hasPorts = (outer.fragment & FRAGMENT_OFFSET_MASK) === 0 && outer.totalBytes - outer.headerBytes >= 4;
@@ -154,7 +154,7 @@ export function isToTunnel(view: DataView, outer: PacketHeader): boolean {
 export const formatOf = (outer: PacketHeader): TunnelFormat =>
   outer.protocol === PROTOCOL_UDP ? GRE_IN_UDP : IP_IN_IP;
 
-/** Offset in the arena of the packet in a tunnel packet. */
+/** Offset of the inner packet in the packet buffer. */
 export const innerOffset = (outer: PacketHeader): number =>
   outer.transportOffset + (outer.protocol === PROTOCOL_UDP ? GRE_IN_UDP_BYTES : 0);
 

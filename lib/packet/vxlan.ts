@@ -31,7 +31,7 @@ export interface VxlanFrame {
 export function writeVxlan(view: DataView, at: number, packetBytes: number, isIpv6: boolean, frame: VxlanFrame): void {
   view.setUint16(at + UDP_SOURCE_PORT, frame.sourcePort);
   view.setUint16(at + UDP_DESTINATION_PORT, VXLAN_PORT);
-  view.setUint32(at + UDP_LENGTH, (VXLAN_PACKET_AT + packetBytes) << 16); // and the checksum
+  view.setUint32(at + UDP_LENGTH, (VXLAN_PACKET_AT + packetBytes) << 16); // also zeroes the checksum
   view.setUint32(at + UDP_HEADER_BYTES, HAS_VNI);
   view.setUint32(at + UDP_HEADER_BYTES + 4, frame.vni << 8);
   const destination = at + ETHERNET_AT;

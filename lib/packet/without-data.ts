@@ -1,10 +1,10 @@
-/** Makes a whole packet of the headers of a TCP segment. */
+/** Builds a valid packet without payload from the IP and TCP headers of a segment. */
 import { checksum, foldSum, pseudoHeaderSum, sumWords } from "./checksum.js";
 import { IPV4_CHECKSUM, IPV4_DESTINATION, IPV4_SOURCE, IPV4_TOTAL_LENGTH, PROTOCOL_TCP } from "./ipv4.js";
 import { IPV6_HEADER_BYTES, IPV6_PAYLOAD_LENGTH, ipv6TransportChecksum } from "./ipv6.js";
 import { TCP_CHECKSUM } from "./tcp.js";
 
-/** Returns a copy with new lengths and checksums. The sender may have left its own checksum to a NIC. */
+/** Returns a copy with new lengths and checksums. They are recomputed, as the sender may use checksum offload. */
 export function withoutData(headers: Uint8Array, ipBytes: number): Uint8Array {
   const packet = headers.slice();
   const view = new DataView(packet.buffer);

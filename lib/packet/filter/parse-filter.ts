@@ -6,7 +6,7 @@
  *     less BYTES, greater BYTES, tcp[tcpflags] & (tcp-syn|tcp-rst) != 0
  *     and && or || not ! ( )                     "and" and "or" have the same rank and are read from left to right
  *
- * A value without its words repeats those before it: "port 80 or 443".
+ * A value without qualifiers reuses the previous ones: "port 80 or 443".
  */
 import { AnantaError } from "../../core/errors.js";
 import { parsePrefix } from "../../core/prefix.js";
@@ -40,7 +40,7 @@ const SUPPORTED = "ip, ip6, tcp, udp, icmp, icmp6, host, net, port, portrange, p
 type Kind = "host" | "net" | "port" | "portrange" | "proto";
 const KINDS: ReadonlySet<string> = new Set<Kind>(["host", "net", "port", "portrange", "proto"]);
 
-/** Words before a value, which later values without words repeat. */
+/** Qualifiers before a value, such as "tcp src port". A later value without qualifiers reuses them. */
 interface Words {
   readonly protocol: PacketTest | null;
   readonly direction: Direction;

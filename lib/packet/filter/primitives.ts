@@ -53,7 +53,7 @@ export function portTest(direction: Direction, first: number, last: number): Pac
 
 /** True if the address in this direction begins with the first `bits` bits of the prefix. */
 export function addressTest(direction: Direction, prefix: Int32Array, bits: number): PacketTest {
-  const family = isIpv4Words(prefix[0]!, prefix[1]!, prefix[2]!) ? 4 : 6; // four words, as below
+  const family = isIpv4Words(prefix[0]!, prefix[1]!, prefix[2]!) ? 4 : 6; // `prefix` has four words
   const length = family === 4 ? bits + 96 : bits;
   const masks = [0, 1, 2, 3].map((word) => maskOf(length - word * 32));
   const [mask0, mask1, mask2, mask3] = [masks[0]!, masks[1]!, masks[2]!, masks[3]!];

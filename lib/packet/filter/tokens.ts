@@ -7,7 +7,7 @@ export interface Token {
 
 const TOKEN = /\s*(?:([A-Za-z0-9_.:/-]+)|(&&|\|\||==|!=|<=|>=|<<|>>|[()[\]!&|=<>])|(\S))/y;
 
-/** Returns null instead of tokens if the text has a character that no filter has; `wrong` is that character. */
+/** `wrong` is the first invalid character, or null. `tokens` ends before that character. */
 export function tokensOf(text: string): { readonly tokens: readonly Token[]; readonly wrong: Token | null } {
   const tokens: Token[] = [];
   TOKEN.lastIndex = 0;
