@@ -1,4 +1,4 @@
-/** Handlers for what operators do to VIPs, MUXes and hosts, apart from changing objects. Each is one log entry. */
+/** Handlers for operator actions on VIPs, pools, MUXes and hosts, such as drain or fence. Each is one log entry. */
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -18,7 +18,7 @@ import { refOf } from "./operator-service.js";
 import type { OperatorHandlers } from "./parts.js";
 import { onNewestState, readPoint } from "./read-state.js";
 
-/** MUXes learn of a promotion from its host, and follow within this time in ms. */
+/** Time in ms within which MUXes act on a host's report that its member was promoted. */
 const HOST_REPORT_MS = 250;
 
 /** Maximum length in characters of the reason for a fence, a withdrawal or a drain. */
@@ -83,7 +83,7 @@ export const drainHost: OperatorHandlers["drainHost"] = async (parts, request, c
   await checkDrainLevel(replica, call);
   const { index, value, leftMs } = await commit(replica, request, call, command, "host-drained");
   const inForce = await whenMuxesHave(replica, index, leftMs());
-  // The host is drained, also if this replica is behind and does not know it yet.
+  // The drain is committed, so the call must succeed even if this replica is behind and cannot count connections.
   const counting = onNewestState(replica, call, () => hostConnections(parts, { host: name }));
   const connections = await counting.catch(() => ({ answered: false, open: 0 }));
   return { index, changed: value.changed, inForce, connections };
@@ -102,7 +102,7 @@ export const switchPool: OperatorHandlers["switchPool"] = async ({ replica }, re
   if (dip === null && request.dip !== "")
     throw new AnantaError("INVALID_ARGUMENT", "dip: name the address of a member, as in 10.1.0.4");
   const { state } = replica;
-  // A host that is still missing may declare a later term, which would undo the switch.
+  // After a restore, a host that has not reconnected yet may declare a later term, which would undo the switch.
   const ref = { kind: "BackendPool", tenant, name } as const;
   const pool = state.object(ref);
   const wait = pool !== null && isPool(pool) ? restoreWaitText(state, pool.poolId) : null;

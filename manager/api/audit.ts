@@ -1,4 +1,4 @@
-/** Names of callers for the history of changes, and actions that are recorded there without a change of the state. */
+/** Audit log: names the actor of a call, and records actions that do not change the replicated state. */
 import { hex } from "../../lib/core/hex.js";
 import { identityPath } from "../../lib/core/identity.js";
 import type { CallContext } from "../../lib/runtime/env.js";
@@ -11,17 +11,17 @@ type Caller = Pick<CallContext, "identity" | "peer">;
 export const actorOf = ({ identity, peer }: Caller): string =>
   identity === null ? peer.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1") || "unknown" : identityPath(identity);
 
-/** Time limit in ms for the record of an action that is done already. */
+/** Deadline in ms of one attempt to commit an audit record. */
 const RECORD_MS = 2_000;
-/** Pause in ms after the leader had no room for a record. */
+/** Delay in ms before a retry when the leader's queue was full. */
 const RETRY_MS = 100;
-/** Time in ms after which such a record is given up, so that waiting records cannot pile up without bound. */
+/** Time in ms after which these retries stop, so that waiting records cannot pile up without bound. */
 const GIVE_UP_MS = 30_000;
 
 /**
- * Records an action after it was done. Without a record the action is valid nevertheless, and this replica's log has
- * it: an operator must be able to repair a cluster that commits nothing. The origin prevents a second record if the
- * leader changes before it has answered.
+ * Records an action after it was done. If that fails, the action stays valid and appears only in this process's log: an
+ * operator must be able to repair a cluster that commits nothing. The origin prevents a second record if the leader
+ * changes before it has answered.
  */
 export async function recordAction(
   replica: Pick<ReplicaView, "submit" | "state" | "env">,
@@ -38,7 +38,7 @@ export async function recordAction(
   const { clock } = replica.env;
   const untilMs = clock.nowMs() + GIVE_UP_MS;
   let result = await submit();
-  // A full queue empties. If the record were given up at once, a burst of actions would hide one of them.
+  // Retry while the queue is full. Otherwise a burst of actions could keep one of them out of the audit log.
   while (!result.ok && result.code === "STAGE_OVERLOADED" && clock.nowMs() < untilMs) {
     await new Promise<void>((resolve) => void clock.setTimer(RETRY_MS, resolve));
     result = await submit();

@@ -14,7 +14,7 @@ import { readPoint } from "./read-state.js";
 type Request = ananta.v1.HistoryRequest;
 type Response = ananta.v1.HistoryResponse.$Properties;
 
-/** Number of changes in a page, unless the request sets it. An entry with 1,000 objects is in one page. */
+/** Number of changes in a page, unless the request sets it. A log entry is never split, even with 1,000 objects. */
 const PAGE_CHANGES = 500;
 
 export async function readHistory({ replica }: Parts, request: Request, call: CallContext): Promise<Response> {
@@ -44,7 +44,7 @@ function filterOf({ kind, tenant, name, actor, fromMs, untilMs }: Request): Chan
   };
 }
 
-/** The page contains entries before this one; null: the newest ones. */
+/** Parses a page token: the log index before which the page's entries lie. Null: the newest entries. */
 function indexOfPage(page: string): LogIndex | null {
   if (page === "") return null;
   if (/^[1-9][0-9]{0,15}$/.test(page)) return Number(page) as LogIndex;

@@ -117,8 +117,8 @@ async function sendSnapshot(
   };
   const history = withHistory ? historyUpTo(replica, snapshot.meta.index) : null;
   let doubts = stale ? doubtsAbout(replica, snapshot.meta.index) : [];
-  // Recorded first, because a caller can stop reading when it has the keys of the site. Without a quorum the record
-  // fails after seconds, so the snapshot does not wait for it.
+  // The audit record comes first, because a caller could disconnect as soon as it has the site's keys. It is not
+  // awaited, because without a quorum it takes seconds to fail.
   const subject = { kind: "Cluster", tenant: "", name: config.clusterId };
   void recordAction(replica, stream, { action: "saved as a snapshot", subject });
   for await (const data of snapshotFileParts(facts, chunks, history)) {
@@ -133,7 +133,7 @@ async function* historyUpTo(replica: ReplicaView, index: LogIndex): AsyncGenerat
   if (ownership !== null) yield* historyFrames("ownership", ownership.records(), index);
 }
 
-/** Says what a state that no majority has confirmed may lack. */
+/** Returns warnings about the changes that a stale snapshot, taken without a majority, may lack. */
 function doubtsAbout(replica: ReplicaView, index: LogIndex): string[] {
   const raft = replica.raft();
   const { id, lastIndex } = raft.status();
@@ -174,13 +174,13 @@ function membersNow(replica: ReplicaView): Members {
 interface LeaderAction<Response> {
   /** Past participle for the audit log. */
   readonly action: string;
-  /** Returns the replica that the record names. The answer is null where there is none. */
+  /** Returns the node id for the audit record. `answer` is null before the work, or if its outcome is unknown. */
   readonly idOf: (answer: Response | null) => number;
   readonly recordsFirst?: boolean;
   readonly work: () => Promise<Response>;
 }
 
-/** Does the work at the leader. The replica where the request entered the cluster records it. */
+/** Runs `work` on the leader, forwarding if needed. The replica that the client called writes the audit record. */
 async function atLeader<Request extends PassedOn, Response>(
   { replica, tickets }: Parts,
   method: Method<Request, Response>,
@@ -203,7 +203,7 @@ async function atLeader<Request extends PassedOn, Response>(
     recordAction(replica, call, { action: done, subject: { kind: "Replica", tenant: "", name: String(idOf(answer)) } });
   if (recordsFirst) return record(action, null).then(run);
   const answer = await run().catch(async (caught: unknown) => {
-    // The leader goes on when the caller's deadline has passed.
+    // The leader may still complete the change after the caller's deadline.
     if (AnantaError.from(caught).outcomeUnknown) await record(`perhaps ${action}`, null);
     throw caught;
   });

@@ -64,13 +64,13 @@ function withheld(state: StateMachine): string {
   return `epoch ${unsettled.clusterEpoch} began with a restore: ${why.join("; ")}`;
 }
 
-/** Empty for hosts without DIPs, such as fenced ones: their silence affects no traffic. */
+/** Status text of a silent host. Empty for hosts without DIPs, such as fenced ones: no traffic depends on them. */
 function silence({ pipeline }: ClusterStatusOptions, { hostId, isExpired, dips }: Host): string {
   const sinceMs = pipeline.hostWatch.silentSinceMs(hostId);
   return dips.length > 0 && (isExpired || sinceMs !== null) ? silentText(sinceMs) : "";
 }
 
-/** `gets no SNAT port: 12 connections failed in the last 9 s` */
+/** Text such as `gets no SNAT port: 12 connections failed in the last 9 s`. */
 function withoutPortsText({ connections, forMs }: DipWithoutPorts): string {
   const seconds = Math.max(1, Math.round(forMs / 1_000));
   if (connections === 0) return `has had no SNAT port for ${seconds} s`;
@@ -99,8 +99,8 @@ export async function checkpointsOfOthers(replica: ReplicaView): Promise<readonl
 }
 
 /**
- * Returns the status, for the operator of a tenant without hosts, DIPs and loads that concern others. The digest
- * belongs to the index in the answer, although it takes longer to compute than the rest. The hosts may be newer.
+ * Returns the status. A tenant's operator sees no hosts, DIPs or loads of other tenants. The digest belongs to the
+ * index in the answer, although it takes longer to compute than the rest. The list of hosts may be from a later index.
  */
 export async function clusterStatus(
   options: ClusterStatusOptions,
@@ -133,7 +133,7 @@ export async function clusterStatus(
   return { ...status, hosts, ...networks, idleVips: idle, digest: await digest };
 }
 
-/** Counters of the host's DIPs, in their order. The CPU time is not for operators of one tenant. */
+/** Counters of the host's DIPs, in their order. The CPU time is hidden from operators of a tenant. */
 function hostCounters(
   { agentStreams }: ClusterStatusOptions,
   hostId: HostId,
@@ -166,7 +166,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
     leader: raft.leader ?? 0,
     commitIndex: raft.commitIndex,
     appliedIndex,
-    // No-ops and memberships change nothing for MUXes.
+    // Raft no-ops and membership changes do not affect MUXes, so those entries count as in force.
     muxSafeIndex:
       replica.muxSafeIndex.value >= state.appliedIndex
         ? Math.max(replica.muxSafeIndex.value, appliedIndex)
@@ -238,7 +238,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
   };
 }
 
-/** The hosts, one per step: a large site has thousands, with a hundred thousand DIPs. */
+/** Yields the status of one host per step: a large site has thousands, with a hundred thousand DIPs. */
 function* hostsNow(
   options: ClusterStatusOptions,
   tenant: string | null,

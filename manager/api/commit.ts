@@ -36,7 +36,7 @@ export async function commit<Kind extends CommandValue["kind"]>(
   return { ...committed(result, expected), leftMs: () => Math.max(0, untilMs - clock.nowMs()) };
 }
 
-/** Throws a refusal. A result of another kind is the stored answer to an earlier request with the same origin. */
+/** Unwraps a result, or throws. An unexpected kind is the stored answer to an earlier request with the same origin. */
 export function committed<Kind extends CommandValue["kind"]>(result: CommandResult, expected: Kind): Committed<Kind> {
   throwIfRefused(result);
   if (result.ok && result.value.kind === expected)

@@ -35,7 +35,7 @@ export const rollback: OperatorHandlers["rollback"] = async (
   await readPoint(replica, false, budget(call));
   const current = existingObject(replica.state, ref);
   const condition = named?.generation || current.generation;
-  // The log answers a repeated request, also if the first one has pushed its generation out.
+  // A retry must get the stored answer, even if the first attempt has evicted the target generation from the history.
   const isRepeated = !dryRun && replica.state.decisionOn(checkOrigin(origin)).kind !== "execute";
   const generation = isRepeated ? current.generation : toGeneration || current.generation - 1;
   const object = versionOf(replica.state, current, generation, condition);
@@ -43,7 +43,7 @@ export const rollback: OperatorHandlers["rollback"] = async (
   return applyObjects(parts, ApplyRequest.decode(ApplyRequest.encode(request).finish()), call);
 };
 
-/** Message of a kept generation, with `shown` as its `metadata.generation`. */
+/** Returns a stored generation of an object as a message, with `shown` as its `metadata.generation`. */
 function versionOf(state: StateMachine, current: AnyStoredObject, generation: number, shown: number): WireObject {
   const { ref } = current;
   const version = state.objectVersion(ref, generation);

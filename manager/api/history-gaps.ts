@@ -1,6 +1,6 @@
 /**
- * Fills gaps in this replica's history of changes from the other replicas. A gap arises when a replica receives a
- * snapshot, above all a new one. Pages come newest first, and each shrinks the gap, so that an interruption loses
+ * Fills gaps in this replica's history of changes from the other replicas. A gap arises when a replica installs a
+ * snapshot, as new replicas do. Pages come newest first, and each shrinks the gap, so that an interruption loses
  * nothing.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
@@ -55,14 +55,14 @@ export class HistoryGaps {
     return allAnswered;
   }
 
-  /** Fills one gap as far as the others know its changes. Returns false if one of them did not answer. */
+  /** Fills one gap as far as the other replicas have its changes. Returns false if one of them did not answer. */
   async #fill(history: ChangeHistory, whole: HistoryGap): Promise<boolean> {
     const others = this.#replica.members().length - 1;
     for (let gap: HistoryGap | undefined = whole; gap !== undefined && !this.#isStopped;) {
       const request = { page: String(gap.untilIndex + 1), stale: true };
       const answers: readonly Response[] = await askOtherReplicas(this.#replica, HISTORY, request, ANSWER_MS);
       const rests: (readonly HistoryGap[])[] = answers.map((answer) => restOf(gap!, answer));
-      // The replica that leaves the fewest entries unknown helps the most.
+      // Use the answer that leaves the fewest entries unknown.
       const best = rests.reduce<number>((found, rest, at) => (sizeOf(rest) < sizeOf(rests[found]) ? at : found), 0);
       const rest = rests[best];
       if (rest === undefined || sizeOf(rest) >= sizeOf([gap])) return answers.length >= others;
@@ -77,7 +77,7 @@ export class HistoryGaps {
 const sizeOf = (gaps: readonly HistoryGap[] | undefined): number =>
   (gaps ?? []).reduce((sum, { fromIndex, untilIndex }) => sum + untilIndex - fromIndex, 0);
 
-/** Parts of the gap that are still unknown with the answer: what follows on later pages, and gaps of its replica. */
+/** Parts of the gap that the answer does not fill: entries on later pages, and the answering replica's own gaps. */
 function restOf(gap: HistoryGap, { index, gaps, nextPage, changes }: Response): readonly HistoryGap[] {
   if (index < gap.untilIndex) return [gap];
   /** The answer has all changes after this index, except in gaps. */

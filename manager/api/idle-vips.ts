@@ -9,7 +9,7 @@ import { isPool, isVip } from "../state/vip-map.js";
 import { carrierFault } from "./objects/carrier-problems.js";
 import { failOpenText, memberCauses, memberStatus } from "./objects/pool-status.js";
 
-/** Yields once for each VIP: a sentence, or null if it has no such pool. */
+/** Yields once for each VIP: a sentence about its first faulty pool, or null if it has none. */
 export function* idleVips(
   state: StateMachine,
   tenant: string | null,
@@ -46,7 +46,7 @@ function carrierText(pool: PoolObject, state: StateMachine): string | null {
   return fault && `in pool ${pool.ref.name}, ${fault.message}`;
 }
 
-/** The clients of such a pool fail, also if an operator has taken its members out. A fault is named first. */
+/** Says why no member serves, even if an operator disabled them all; null: one does. Prefers an unintended cause. */
 function faultOf(pool: PoolObject, state: StateMachine): string | null {
   const { name } = pool.ref;
   const members = memberStatus(pool, state);
@@ -61,6 +61,6 @@ function faultOf(pool: PoolObject, state: StateMachine): string | null {
     causes.findIndex((cause) => cause?.isIntended === false),
   );
   const [member, cause] = [members[at], causes[at]];
-  if (!member || !cause) return null; // as for a Service that is scaled to zero; the pool's condition says it
+  if (!member || !cause) return null; // an empty pool, as for a Service scaled to zero; its status shows that
   return `no member of pool ${name} is up (${memberName(member)}: ${member.reason})${failOpenText(pool, state)}; ${cause.remedy}`;
 }

@@ -1,6 +1,6 @@
 /**
  * Waits until every live MUX uses a configuration change: its second entry is applied (objects are active) and
- * muxSafeIndex has reached it. Works on any replica, because all of them know both. Objects that MUXes do not use are
+ * muxSafeIndex has reached it. Any replica has both facts, so it works on all. Objects that MUXes do not use are
  * in force at once. Their deletion is in force when the second entry has removed them, and the name is free again.
  */
 import type { LogIndex } from "../../lib/core/brands.js";

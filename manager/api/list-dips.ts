@@ -2,7 +2,7 @@
 import type { ananta } from "../../proto/gen/wire.js";
 import type { OperatorHandlers } from "./parts.js";
 
-/** Number of DIPs from which a page ends with its host. The largest page has less than 2 MB. */
+/** A page ends after the host with which it reaches this number of DIPs. The largest page has less than 2 MB. */
 const PAGE_DIPS = 2_000;
 
 export const listDips: OperatorHandlers["listDips"] = ({ replica: { state } }, { tenant, afterHostId }) => {

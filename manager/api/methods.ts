@@ -10,7 +10,7 @@ export const snat = servedCallsOf(v1.SnatService, v1);
 export const servers = servedCallsOf(v1.ServerService, v1);
 export const replicas = servedCallsOf(v1.ReplicaService, v1);
 
-// Released names of single methods, which programs may import. A new method needs none.
+// Aliases that earlier releases export, kept for programs that import them. A new method needs no alias.
 
 export const {
   apply: OPERATOR_APPLY,

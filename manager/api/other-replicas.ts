@@ -4,7 +4,7 @@
  *     caller --> this replica --streams--------------------------------------------> MUXes and hosts
  *                             --the same request, with only_here--> other replicas --> MUXes and hosts
  *
- * `gather` merges the answers of both ways. Replicas of every release answer `only_here` (decision 63).
+ * `gather` merges the answers from both paths. Replicas of every release answer `only_here` (decision 63).
  */
 import type { Method } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
@@ -16,14 +16,14 @@ type ResponseOf<Call> = Call extends Method<unknown, infer Response> ? Response 
 /** Answers by a key that names their source, such as a host. A source that has not answered in time is missing. */
 export type Answers<Answer> = ReadonlyMap<string, Answer>;
 
-/** A question to MUXes or hosts, as other replicas take it. */
+/** Describes how a question to MUXes or hosts is forwarded to other replicas, and how their answers are merged. */
 export interface Question<Call extends Method<object, unknown>, Answer> {
   readonly method: Call;
   /** Time limit in ms for other replicas. It must exceed the time for which they wait for a MUX or host. */
   readonly deadlineMs: number;
   /** Returns the answers in the response of a replica, with their keys. */
   readonly answersIn: (response: ResponseOf<Call>) => Iterable<readonly [string, Answer]>;
-  /** Joins two answers with the same key. Default: the first one counts, and that of this replica is the first. */
+  /** Merges two answers with the same key. Default: the first wins. This replica's answer comes first. */
   readonly merge?: (first: Answer, second: Answer) => Answer;
   /** Removes from the request what is answered already. Default: other replicas get the whole request. */
   readonly narrow?: (request: RequestOf<Call>, here: Answers<Answer>) => RequestOf<Call>;
@@ -65,7 +65,7 @@ export async function gather<Call extends Method<object, unknown>, Answer>(
 export const keyOfMux = (name: string): string => `mux/${name}`;
 export const keyOfHost = (name: string): string => `host/${name}`;
 
-/** Answers of a single source; null: it has not answered. */
+/** Wraps the answer of a single source; empty if the source has not answered. */
 export const answerOf = <Answer>(key: string, answer: Answer | null | undefined): Answers<Answer> =>
   new Map(answer === null || answer === undefined ? [] : [[key, answer]]);
 

@@ -30,9 +30,9 @@ interface ApiState {
   readonly tenantShares: TenantShares;
   /** Tenant of each search for flows in progress; "": all tenants. */
   readonly flowSearches: string[];
-  /** The same for questions about traffic. */
+  /** Tenant of each traffic query in progress; "": all tenants. */
   readonly trafficReads: string[];
-  /** Pairs of a capture and a reader that this replica has recorded. */
+  /** Pairs of a capture and a reader for which this replica has written an audit record. */
   readonly captureReaders: Set<string>;
 }
 

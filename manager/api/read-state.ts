@@ -25,7 +25,7 @@ export async function readPoint(replica: ReplicaView, stale: boolean, deadlineMs
     await replica.raft().readIndex(deadlineMs);
     await replica.whenCaughtUp(Math.max(0, untilMs - clock.nowMs()));
     // The first leader of a new cluster answers reads before the entry with its identity and level is committed.
-    // That of a restored one does before its epoch has begun, and generations would be those of the backup.
+    // After a restore, a leader answers before the new epoch has begun, when objects have the backup's generations.
     while (replica.state.site === null || replica.state.clusterEpoch < replica.config.clusterEpoch)
       await replica.whenApplied((replica.state.appliedIndex + 1) as LogIndex, Math.max(0, untilMs - clock.nowMs()));
   }
@@ -56,7 +56,7 @@ export async function onNewestState<Answer>(
 
 /**
  * Calls `answer`, after waiting for the newest state if the destination of the flow is no VIP here: this replica may be
- * behind. Without a quorum, the state here must do.
+ * behind. Without a quorum, it uses the local state.
  */
 export async function onceVipIsKnown<Answer>(
   replica: ReplicaView,

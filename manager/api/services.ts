@@ -38,8 +38,8 @@ export const unauthenticatedHandlers = (api: Api, guard: Guard): readonly Handle
 
 function handlerOf(row: Row, api: Api, guard: Guard): Handler {
   const { clock } = api.replica.env;
-  const isStatus = row.method.path === operator.clusterStatus.path; // it must show a replica that catches up
-  /** Other replicas have confirmed their own callers, and must be heard also by a replica that is behind. */
+  const isStatus = row.method.path === operator.clusterStatus.path; // also served while catching up
+  /** Managers skip the removal check: they have checked their own callers, and a lagging replica must serve them. */
   const confirming = (identity: Identity | null, deadlineMs: number): Promise<Api> | undefined =>
     identity === null || identity.role === "manager"
       ? undefined

@@ -122,7 +122,7 @@ async function ownerOf(
   return { hostId: host.hostId, incarnation, dipId };
 }
 
-/** Finds a DIP that has a host, or ports that rest since it left its host. */
+/** Finds a DIP that has a host, or that has left its host and still has ports in quarantine. */
 function dipIdOf(replica: ReplicaView, tenant: string, address: IpAddress): DipId {
   const { state } = replica;
   const dip = state.dipAt(tenant, address);

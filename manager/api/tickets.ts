@@ -1,13 +1,13 @@
 /**
  * Proof that a request comes from another replica. The replica that a caller reaches records the action in the audit
  * log, and those to which it passes the request on do not. Any caller can claim to be a replica. With TLS its
- * certificate decides; in plain text the receiver asks back, at the address that the cluster has for the sender:
+ * certificate decides; in plain text the receiver has the sender confirm a ticket, at the sender's known address:
  *
  *     caller --> replica 1 --request, passed_on_by = "1/<random>"--> replica 2
  *                replica 1 <------------ConfirmTicket-------------- replica 2
  *
  * (T1) A ticket is sent only to replicas, and is valid only while its request is in progress.
- * (T2) A ticket that is not confirmed, for whatever reason, gives a second record and never none.
+ * (T2) A ticket that is not confirmed, for whatever reason, causes a duplicate audit record, never a missing one.
  */
 import { hex } from "../../lib/core/hex.js";
 import type { CallContext } from "../../lib/runtime/env.js";
@@ -41,7 +41,7 @@ export class Tickets {
     return this.#valid.has(ticket);
   }
 
-  /** Resolves with true if another replica has sent the request, and so records it. Never rejects. */
+  /** Resolves with true if another replica has sent the request, and so writes its audit record. Never rejects. */
   async isFromReplica({ identity }: Pick<CallContext, "identity">, ticket: string): Promise<boolean> {
     if (identity !== null) return identity.role === "manager";
     const sender = this.#replica.members().find(({ nodeId }) => ticket.startsWith(`${nodeId}/`));

@@ -51,7 +51,7 @@ const CHANGES_KEPT = 8_192;
 const RECORDS_MAX = 8 * CHANGES_KEPT;
 /** Number of records that the journal drops together. */
 const DROPPED_AT_ONCE = 256;
-/** Time limit in ms for the question how long the log is. Clients wait 7 s for the first event. */
+/** Time limit in ms for the ReadIndex in `#checkIndex`. Clients wait 7 s for the first event. */
 const READ_INDEX_MS = 5_000;
 
 export class Watches {
@@ -133,7 +133,7 @@ export class Watches {
     // view.
     const keys = batch.muxChanges.flatMap((change) => {
       if (change.op === "remove") return change.key;
-      // Grants come by the thousand, and change no object.
+      // SNAT grants are very frequent, and change no object.
       return change.item.kind === "snat" ? [] : muxItemKey(change.item);
     });
     for (const ref of [
@@ -278,7 +278,7 @@ export class Watches {
     for (const watcher of this.#watchers) watcher.offer(record, () => (object ??= this.#objectOf(change)));
   }
 
-  /** (W7) Notes the labels that the change leaves behind. */
+  /** (W7) Stores the object's labels after the change, and returns those before and after it. */
   #relabel({ type, ref, isOwn }: Change): Pick<JournalRecord, "before" | "after"> {
     const key = objectKey(ref);
     const before = this.#labels.get(key) ?? null;
@@ -307,7 +307,7 @@ function muxesAre(muxes: readonly Mux[]): "none" | "drained" | "announcing" {
   return live.every(({ drain }) => drain !== undefined) ? "drained" : "announcing";
 }
 
-/** GlobalEndpoints with new results of checks, which MUXes do not know. */
+/** GlobalEndpoints with new health check results. These change the status, but no row in the MUX view. */
 const checkedEndpoints = (commands: readonly Pick<SubmittedCommand, "command">[]): readonly ObjectRef[] =>
   commands.flatMap(({ command }) =>
     command.kind === "report-endpoints"
@@ -315,7 +315,7 @@ const checkedEndpoints = (commands: readonly Pick<SubmittedCommand, "command">[]
       : [],
   );
 
-/** Keys of pools with reports of probes. A new reason changes the pool's status, but no row in the MUX view. */
+/** Keys of pools with health reports. A new reason changes the pool's status, but no row in the MUX view. */
 const checkedPools = (commands: readonly Pick<SubmittedCommand, "command">[]): readonly string[] =>
   commands.flatMap(({ command }) =>
     command.kind === "report-health" ? command.transitions.map(({ poolId }) => `pool/${poolId}`) : [],

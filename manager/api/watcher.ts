@@ -56,10 +56,10 @@ export class Watcher {
   #sentIndex: LogIndex;
   /** Rest of the initial state, sent as fast as the watcher reads. Changes wait until it is complete. */
   #view: Iterator<AnyStoredObject> | null = null;
-  /** Changes that wait, the next one last in `#backlog`. They have the index of their event, and no object yet. */
+  /** Queued changes: `#backlog` in reverse order, then `#arrived`. The object is looked up when a change is sent. */
   #backlog: Waiting[] = [];
   #arrived: Waiting[] = [];
-  /** False: it still needs the initial state (W5). */
+  /** False while the watcher still waits for the initial state (W5). */
   #isListed: boolean;
   #blocked = false;
   #timer: Timer | null = null;
@@ -118,7 +118,7 @@ export class Watcher {
     this.#drain();
   }
 
-  /** `objectOf` returns the object for the record's own type of change. */
+  /** Sends or queues a change. `objectOf` is a cached look-up, valid only if the selector leaves the type unchanged. */
   offer(record: JournalRecord, objectOf: () => ananta.v1.Object.$Properties | null): void {
     const change = this.#seen(record);
     if (change === null) return;

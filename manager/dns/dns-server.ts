@@ -4,7 +4,7 @@
  * other servers.
  *
  * The question is copied into the response as it came, because resolvers vary the case of letters against forged
- * responses. The records behind it are ready bytes (`zone-answers.ts`).
+ * responses. The records that follow it are already encoded (`zone-answers.ts`).
  */
 import type { Random } from "../../lib/core/random.js";
 import type { Clock } from "../../lib/runtime/env.js";
@@ -20,7 +20,7 @@ const PLAIN_UDP_BYTES = 512;
 const UDP_BYTES_MAX = 1_232;
 const TCP_BYTES_MAX = 65_535;
 const OPT_BYTES = 11;
-/** One of so many responses beyond the rate limit is sent, truncated: a real resolver then asks over TCP. */
+/** Beyond the rate limit, one query in `SLIP` gets a truncated response, so that a real resolver retries over TCP. */
 const SLIP = 2;
 
 const FLAG = { response: 0x8000, authoritative: 0x0400, truncated: 0x0200 } as const;
@@ -49,7 +49,7 @@ export interface DnsServerOptions {
   readonly sources: readonly NameSource[];
   readonly clock: Pick<Clock, "nowMs">;
   readonly random: Random;
-  /** False until this replica has the newest state: it would deny names that exist. */
+  /** False until this replica has caught up. Before that, it could answer NXDOMAIN for names that exist. */
   readonly isReady: () => boolean;
 }
 
@@ -133,7 +133,7 @@ function bytesMax({ edns }: Query, transport: Transport): number {
   return edns === null ? PLAIN_UDP_BYTES : Math.min(UDP_BYTES_MAX, Math.max(PLAIN_UDP_BYTES, edns.udpBytes));
 }
 
-/** Copies the id and the repeated flags of the query. The response has its question, which the caller has copied. */
+/** Writes the response's flags, including `COPIED_FLAGS` of the query. The caller has copied the id and question. */
 function writeHeader(response: Buffer, query: Buffer, flags: number): void {
   response.writeUInt16BE(FLAG.response | (query.readUInt16BE(2) & COPIED_FLAGS) | flags, 2);
 }

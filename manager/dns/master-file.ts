@@ -8,14 +8,14 @@ import type { NameAnswer, NameSource } from "./name-source.js";
 import { addressRecord, cnameRecord, nameServerRecords, soaRecord } from "./records.js";
 import { type Zone, ZONE_TTL_SECONDS } from "./zone.js";
 
-/** Returns the names of a zone in order, without its top. */
+/** Returns the names of a zone in order, without its apex. */
 export function namesOf(zone: Zone, sources: readonly NameSource[]): readonly string[] {
   const names = new Set(zone.nameServers.map(({ name }) => name));
   for (const source of sources) for (const name of source.names()) names.add(name);
   return [...names].filter((name) => name !== zone.name && isWithin(name, zone.name)).sort();
 }
 
-/** Lines of the zone's top: its SOA record, which must be the first one, its name servers and its addresses. */
+/** Lines of the zone's apex: its SOA record, which must be the first one, its name servers and its addresses. */
 export const linesOfTop = (zone: Zone, sources: readonly NameSource[]): readonly string[] => [
   ...[soaRecord(zone), ...nameServerRecords(zone)].map(lineOf),
   ...recordsOf(zone.name, answerOf(zone.name, zone, sources))

@@ -5,7 +5,7 @@
 
 /** Types and classes of questions that the server treats in a special way (IANA "DNS Parameters"). */
 export const TYPE = { A: 1, NS: 2, CNAME: 5, SOA: 6, AAAA: 28, OPT: 41, ANY: 255 } as const;
-/** First and last type that asks for something else than records: zone transfers, signatures of transactions. */
+/** First and last meta type, such as zone transfers and transaction signatures. Queries for these are refused. */
 const META_FIRST = 128;
 const META_LAST = 254;
 const CLASS_IN = 1;
@@ -29,7 +29,7 @@ export interface Query {
   /** Name of the question in wire format and lower case, one character per byte. */
   readonly key: string;
   readonly type: number;
-  /** Offset behind the question. */
+  /** Offset of the first byte after the question. */
   readonly end: number;
   /** OPT record of the query; null: the sender does not speak EDNS. */
   readonly edns: Edns | null;
@@ -71,7 +71,7 @@ export function readQuery(bytes: Buffer): Query | number | null {
   };
 }
 
-/** Returns the offset behind a name without compression, or 0 for a bad one. */
+/** Returns the offset after a name without compression, or 0 for a bad one. */
 function skipPlainName(bytes: Buffer, start: number): number {
   for (let at = start; at < bytes.length && at - start < NAME_BYTES_MAX; at += bytes[at]! + 1) {
     if (bytes[at] === 0) return at + 1;
@@ -104,7 +104,7 @@ function readRest(bytes: Buffer, start: number): Edns | null | undefined {
   return at === bytes.length ? edns : undefined;
 }
 
-/** Returns the offset behind a name that may end with a pointer, or 0 for a bad one. */
+/** Returns the offset after a name that may end with a pointer, or 0 for a bad one. */
 function skipName(bytes: Buffer, start: number): number {
   for (let at = start; at < bytes.length; at += bytes[at]! + 1) {
     if (bytes[at] === 0) return at + 1;

@@ -4,9 +4,7 @@
  */
 import { parseIpv6 } from "../../lib/core/address.js";
 
-/**
- * Number of counters. Two networks that share one share their limit; the seed keeps others from choosing such pairs.
- */
+/** Number of counters. Networks whose hashes collide share a limit; the seed keeps attackers from choosing them. */
 const COUNTERS = 65_536;
 const WINDOW_MS = 1_000;
 

@@ -10,7 +10,7 @@ export const pointerTo = (offset: number): number => 0xc000 | offset;
 /** Encodes a record whose owner is the name at `offset` of the message. */
 export function recordAt(offset: number, record: Answer): Buffer {
   const bytes = encode({ type: "response", answers: [{ ...record, name: "." }] });
-  const start = HEADER_BYTES - 1; // the pointer takes the last byte of the header and the root's only one
+  const start = HEADER_BYTES - 1; // the 2-byte pointer overwrites the header's last byte and the 1-byte name "."
   bytes.writeUInt16BE(pointerTo(offset), start);
   return bytes.subarray(start);
 }

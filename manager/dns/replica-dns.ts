@@ -24,7 +24,7 @@ export class ReplicaDns {
       sources: this.sources,
       clock: env.clock,
       random: env.random.fork(),
-      // The start of this process is in the log, so that all earlier entries are applied here, too.
+      // Once the entry that records this process's start is applied here, all earlier entries are too.
       isReady: () => replica.incarnation() !== 0,
     });
   }

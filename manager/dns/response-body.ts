@@ -1,4 +1,4 @@
-/** Part of a response behind the question: encoded records, with their number in each section. */
+/** Part of a response after the question: encoded records, with their number in each section. */
 import { HEADER_BYTES, RCODE } from "./query.js";
 import * as records from "./records.js";
 import { type Zone, ZONE_TTL_SECONDS } from "./zone.js";

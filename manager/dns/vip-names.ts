@@ -58,7 +58,7 @@ export class VipNames implements NameSource {
     else names.add(name);
   }
 
-  /** A VIP may be deleted again while its deletion is under way. */
+  /** Idempotent, because a VIP may be deleted again while its deletion is under way. */
   #remove({ tenant, name }: ObjectRef): void {
     const names = this.#tenants.get(tenant);
     names?.delete(name);

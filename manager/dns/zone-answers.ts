@@ -1,9 +1,9 @@
 /**
- * Answers for all names of the zones, as encoded records. They are encoded when a name is first asked for. After a
- * source of names has another revision, the next query compares the name's answer, and encodes it again if it differs.
+ * Answers for all names of the zones, as encoded records. They are encoded when a name is first asked for. After the
+ * revision of a name source changes, the next query compares the name's answer, and encodes it again if it differs.
  * Only names that exist are kept, so that a flood of queries for other names does not fill the memory.
  *
- * A name belongs to the first that has it: a name server of the zone, then the sources in their order. A name without
+ * A name is looked up first among the zone's name servers, then in the sources in their order. A name without
  * records but with names below it exists, too (RFC 8020).
  */
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -30,7 +30,7 @@ interface NameAnswers {
   readonly otherTypes: Choice;
 }
 
-/** Number of encoded names above which a change removes all of them, and so those that no longer exist. */
+/** Cache size above which the next change clears the cache, to evict names that no longer exist. */
 const NAMES_MAX = 100_000;
 /** Maximum number of aliases that one answer follows within the zones. */
 const ALIASES_MAX = 8;
@@ -52,7 +52,7 @@ export class ZoneAnswers {
   #generation = 0;
   /** Answers by name, as in `Query.key`. */
   readonly #answers = new Map<string, NameAnswers>();
-  /** Names above others, of the zones' name servers and of sources without `hasNamesBelow`; null: not yet known. */
+  /** Parent domains of the name servers and of names in sources without `hasNamesBelow`; null: not computed yet. */
   #parents: ReadonlySet<string> | null = null;
 
   constructor(zones: readonly Zone[], sources: readonly NameSource[]) {
@@ -131,7 +131,7 @@ export class ZoneAnswers {
       byType.set(TYPE.SOA, only(bodyOf([records.recordOfQuestion(records.soaRecord(zone))])));
       byType.set(TYPE.NS, only(nameServersOf(zone)));
     }
-    // The top of a zone has other records, so that it cannot be an alias (RFC 1034 §3.6.2).
+    // The apex of a zone has SOA and NS records, so it cannot be an alias (RFC 1034 §3.6.2).
     const usable = isTop ? { ...answer, ...withoutAliases(answer) } : answer;
     for (const type of ADDRESS_TYPES) byType.set(type, this.#choose(usable, type, name, zone));
     const isAddress = usable.records.some((record) => !isAlias(record));
@@ -167,8 +167,8 @@ export class ZoneAnswers {
     };
     const fits = (record: NameRecord): boolean => !isAlias(record) && typeOf(record.address) === type;
     if (weights === undefined) return only(encode(isAlias(all[0]) ? all : all.filter(fits)));
-    // Resolvers keep an alias for all types (RFC 1034 §3.6.2), so it has the same chance for each. The addresses of
-    // this type divide the chance of all addresses.
+    // Resolvers cache an alias for all types (RFC 1034 §3.6.2), so its probability must not depend on the query type.
+    // The addresses of this type share the total weight of the addresses of both families.
     const weighted = all.map((record, at) => ({ chosen: [record], weight: weights[at] ?? 1 }));
     const those = (has: (record: NameRecord) => boolean) => weighted.filter(({ chosen }) => chosen.every(has));
     const total = (some: typeof weighted): number => some.reduce((sum, { weight }) => sum + weight, 0);
@@ -184,8 +184,8 @@ export class ZoneAnswers {
   }
 
   /**
-   * An alias of the question's name, with the addresses behind it as far as they are in the zones. An alias whose
-   * target is chosen by weight ends the answer: resolvers ask for the target and get a choice of their own.
+   * Encodes a CNAME for the question's name, and follows the chain as long as it stays in the zones. It stops at a
+   * target that is answered by weight: resolvers query that target, and each query gets its own random draw.
    */
   #alias(hostName: string, type: AddressType | null, ttlSeconds: number): Body {
     const answers = [records.recordOfQuestion(records.cnameRecord("", hostName, ttlSeconds))];
@@ -215,7 +215,7 @@ export class ZoneAnswers {
   }
 }
 
-/** Reports whether both answers have the same bytes. An alias may lead to a name whose answer has changed. */
+/** True if both answers encode to the same bytes. False with any alias, whose target's answer may have changed. */
 function isSame(a: NameAnswer, b: NameAnswer): boolean {
   return (
     a.ttlSeconds === b.ttlSeconds &&

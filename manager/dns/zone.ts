@@ -1,4 +1,4 @@
-/** Zones that the DNS server is authoritative for, and the records at their top. */
+/** Zones that the DNS server is authoritative for, and the records at their apex. */
 import type { IpAddress } from "../../lib/core/brands.js";
 
 export interface DnsConfig {
@@ -28,7 +28,7 @@ export interface NameServer {
   readonly addresses: readonly IpAddress[];
 }
 
-/** Time in seconds for which resolvers may keep the records at the top of a zone. */
+/** Time in seconds for which resolvers may keep the records at the apex of a zone. */
 export const ZONE_TTL_SECONDS = 3_600;
 
 /**

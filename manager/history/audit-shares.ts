@@ -1,5 +1,5 @@
 /**
- * [pure] Chooses the changes that leave a full audit log: the oldest ones of the account that has most. An account
+ * [pure] Chooses the changes to evict from a full audit log: the oldest ones of the largest account. An account
  * therefore never loses a change while it has less than an equal share, and one alone may use the whole log.
  *
  * Each tenant has two accounts: changes by its own operators, and changes by others. A tenant thus cannot push out what
@@ -30,7 +30,7 @@ function countThrough({ indexes, positions }: Account, { index, position }: Chan
 export class AuditShares {
   readonly #accounts = new Map<string, Account>();
 
-  /** Adds a change in its place: those that fill a gap are older than others. Returns false if it is known. */
+  /** Inserts a change in log order, because changes that fill a gap arrive late. Returns false for a duplicate. */
   add({ actor, tenant, index, position }: Change): boolean {
     const name = `${actor.startsWith("tenant/") ? "by" : "to"} ${tenant}`;
     const account = this.#accounts.get(name) ?? { indexes: [], positions: [] };

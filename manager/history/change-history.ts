@@ -10,7 +10,7 @@
  * (H2) A replica that received a snapshot has a gap. `api/history-gaps.ts` fills it from the other replicas, so that
  * the history survives when all replicas are replaced one after the other.
  * (H3) The history never blocks the replica. If the store fails, the replica continues without it.
- * (H4) A full history removes changes of those who have most (`audit-shares.ts`).
+ * (H4) A full history evicts the oldest changes of the account that has the most (`audit-shares.ts`).
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
@@ -226,7 +226,7 @@ export class ChangeHistory extends StoredHistory {
     return shares;
   }
 
-  /** Removes changes, and the gaps that are older than they and than all that remain. */
+  /** Deletes changes, and the gaps that precede both the newest deleted change and the oldest remaining one. */
   async #remove(gone: readonly ChangeId[]): Promise<void> {
     await this.store.batch(gone.map((id) => ({ type: "del", key: bytes(keyOf(id)) })));
     this.#count -= gone.length;

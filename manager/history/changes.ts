@@ -46,7 +46,7 @@ const FIELD_CHARACTERS_MAX = 1_000;
 /** Actor of changes that the Managers make of their own, such as a withdrawal for overload. */
 export const MANAGERS = "managers";
 
-/** Other commands come by the thousand, and are not made by operators. */
+/** Kinds of commands that the history records. The others are very frequent, and are not made by operators. */
 const RECORDED: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
   "apply-objects",
   "delete-objects",
@@ -66,7 +66,7 @@ const RECORDED: ReadonlySet<Command["kind"]> = new Set<Command["kind"]>([
   "record-action",
 ]);
 
-/** The end of a removal is no change of its own. */
+/** History record for each kind of server change. Null: an internal step, such as the end of a removal. */
 const SERVER_ACTIONS: Readonly<Record<ServerChange["kind"], Pick<Change, "action" | "kind"> | null>> = {
   "create-token": { action: "created", kind: "Token" },
   "revoke-token": { action: "revoked", kind: "Token" },
@@ -96,7 +96,7 @@ export function changesOf(
   wallMs: number,
   state: StateAfter,
 ): readonly Change[] {
-  if (commands[0]?.command.kind === "bootstrap") return []; // the level that it comes with is nobody's change
+  if (commands[0]?.command.kind === "bootstrap") return []; // no operator chose the initial feature level
   const changes: Change[] = [];
   const deleted = new Set<string>();
   const seen = new Set<CommandResult>();

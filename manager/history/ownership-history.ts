@@ -312,7 +312,7 @@ export class OwnershipHistory extends StoredHistory {
 
   async #forget(): Promise<void> {
     const cutoffMs = (this.#confirmed.wallMs ?? -Infinity) - this.#settings.retentionMs;
-    // A site without ended intervals has no old bucket, but marks and samples all the same.
+    // Marks and samples expire separately, because a site without ended intervals has no old bucket to delete.
     if (cutoffMs >= this.#sweptMs + BUCKET_MS) await this.#forgetSamples(cutoffMs);
     let records = this.#buckets.reduce((sum, bucket) => sum + bucket.records, 0);
     while (this.#buckets.length > 1) {

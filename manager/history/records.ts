@@ -1,7 +1,7 @@
 /**
  * Records of the histories: a key and a JSON text, with a CRC-32 of both. The checksum follows the text as 16
- * characters of white space, two bits each, so that builds without checksums still read the record. Their own records
- * end with no white space, and are taken as they are.
+ * characters of white space, two bits each, so that builds without checksums still read the record. Records that those
+ * builds wrote end without white space, and are accepted unchecked.
  */
 import { crc32 } from "node:zlib";
 import type { Log, Store } from "../../lib/runtime/env.js";
@@ -38,7 +38,7 @@ export interface KeyRange {
 /** Keys of the damaged records of each open store that have been logged. */
 const reported = new WeakMap<Store, Set<string>>();
 
-/** Reads records. A damaged one is skipped, because no answer may rest on it, and stays for an operator to examine. */
+/** Reads records. A damaged record is logged and skipped, and stays in the store for an operator to examine. */
 export async function* readRecords(
   store: Store,
   log: Pick<Log, "error">,

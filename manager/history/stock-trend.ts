@@ -63,7 +63,7 @@ export interface Forecast {
   readonly rangesPerHour: number;
   /** Time in ms from the last point until no range is free; null: not at this rate. */
   readonly exhaustedInMs: number | null;
-  /** Number of such VIPs needed at the horizon if a quarter stays free; at least 1. */
+  /** Number of VIPs of this size needed after `horizonMs`, with a quarter of the ports free; at least 1. */
   readonly vipsNeeded: number;
 }
 

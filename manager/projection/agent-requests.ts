@@ -85,7 +85,7 @@ export class AgentRequests {
       this.#windows.receive(dip?.tenant ?? NO_TENANT, { host, request, isOwnDip: dip !== null });
     }
     if (wantedWindows.length === 0) return;
-    // A host must not take the turns of a tenant that it does not run.
+    // A host may ask for larger windows only for tenants that have a DIP on it.
     const tenants = new Set(dips.map((dipId) => state.dip(dipId)?.tenant));
     for (const { tenant, size } of wantedWindows) if (tenants.has(tenant)) this.#windows.want(tenant, size);
   }
@@ -114,7 +114,7 @@ export class AgentRequests {
 
   #refuse(hostRequest: HostRequest, tenant: string, retryAfterMs: number): void {
     const { session = "", sequence = 0 } = hostRequest.request.origin ?? {};
-    // A refusal says that nothing was done. A request that was executed must get its answer from the leader instead.
+    // A refusal means "not executed". The retry of an executed request must get its stored answer from the leader.
     if (this.#options.replica.state.decisionOn({ session, sequence }).kind === "answered") {
       this.#submit(hostRequest, () => undefined);
       return;
@@ -123,7 +123,7 @@ export class AgentRequests {
     this.#nextMessage().answers.push({ sequence, code: "STAGE_OVERLOADED", reason, retryAfterMs });
   }
 
-  /** Answers and window sizes of one event-loop iteration are sent in one message. Hosts take turns. */
+  /** Answers and window sizes of one event-loop iteration are sent in one message. Hosts are served in order. */
   #nextMessage(): Answers {
     if (this.#next !== null) return this.#next;
     const next: Answers = { answers: [], windows: [] };
@@ -143,8 +143,8 @@ function checked({ host, request, isOwnDip }: HostRequest, level: number): Submi
   const command = snatCommand(host, request);
   if ("groupId" in command && level < LEVEL_OF.destinations)
     needsLevel("allocate.group_id", LEVEL_OF.destinations, level);
-  // Checked before the leader queues the request: requests wait there by DIP, and one for a foreign DIP would delay the
-  // DIP's own.
+  // Checked before the leader queues the request: it queues by DIP, so a request for another host's DIP would delay
+  // that DIP's real requests.
   if (!isOwnDip) throw new AnantaError("PERMISSION_DENIED", `dip_id: ${command.dipId} is not a DIP of this host`);
   return { origin, command };
 }

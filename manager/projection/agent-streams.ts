@@ -77,7 +77,7 @@ export class AgentStreams {
   constructor(options: AgentStreamsOptions) {
     const { clock } = options.replica.env;
     const views = new Turns(clock);
-    const answers = new Turns(clock); // not behind a large view
+    const answers = new Turns(clock); // a separate queue, so that answers do not wait behind a large view
     this.portReports = new PortReports(clock);
     this.traffic = new HostTraffics(clock);
     this.tenantTurns = new TenantTurns(clock);
@@ -297,7 +297,7 @@ class AgentSession {
     return this.#registered?.hostId ?? null;
   }
 
-  /** Resolves with null without an answer in time. */
+  /** Sends a question to the agent. Resolves with null on a timeout, or if the stream has ended. */
   ask(question: ananta.v1.HostQuestion.$Properties, timeoutMs?: number): Promise<HostAnswer | null> {
     if (this.receiver.isOver) return Promise.resolve(null);
     return this.#questions.ask((id) => this.#stream.send({ question: { ...question, id } }), timeoutMs);
@@ -388,7 +388,7 @@ class AgentSession {
     }
     const { hostId, incarnation, dips, refusedRanges } = result.value;
     this.#registered = { hostId, incarnation };
-    if (this.endIfReplaced()) return; // such as after a stored answer
+    if (this.endIfReplaced()) return; // the result may be the stored answer to an old hello
     this.#stream.send({
       welcome: {
         identity: ownIdentity(replica),
@@ -409,7 +409,7 @@ class AgentSession {
   #sendBeat(): void {
     const { replica, traffic } = this.#options;
     this.receiver.askForDigest(); // hashes what changed since the last time, or all of the view
-    this.receiver.pumpLater(); // progress, so that acknowledgements of an idle host advance
+    this.receiver.pumpLater(); // sends an empty delta, so that an idle host acknowledges a newer index
     const { appliedIndex } = replica.state;
     const news = { ...this.receiver.managers.take(), ...this.#leader.take() };
     const reserves = this.hostId === null ? [] : [...replica.state.snatReserves(this.hostId)];

@@ -1,6 +1,6 @@
 /**
- * Takes the lists of DIPs that a running agent sends on one stream. The agent always sends its whole list, and only the
- * differences from the replicated state enter the log. A list that changes nothing costs no entry.
+ * Handles the lists of DIPs that a running agent sends on one stream. The agent always sends its whole list, and only
+ * the differences from the replicated state enter the log. A list that changes nothing costs no entry.
  *
  *     list --differences--> change-dips --applied here--> no differences --> confirmation, with the refused DIPs
  *
@@ -20,7 +20,7 @@ import { checkDips } from "./registration.js";
 const DEADLINE_MS = 5_000;
 /** Maximum number of commands for one list. A further one is needed only if this replica was behind. */
 const ATTEMPTS_MAX = 3;
-/** Maximum number of refusals in a confirmation. People read them. */
+/** Maximum number of refusals in a confirmation. They are only shown to operators, so a few suffice. */
 const REFUSALS_MAX = 16;
 
 interface Declaration {
@@ -69,13 +69,13 @@ export class DeclaredDips {
       try {
         await replica.whenApplied(result.index, DEADLINE_MS);
       } catch {
-        return; // this replica is behind, and the agent will ask the other one
+        return; // this replica is behind, and the agent will retry at its other replica
       }
       command = this.#nextStep(declaration);
     }
   }
 
-  /** Returns the command that is needed. Without one the list is confirmed, unless it is outdated. */
+  /** Returns the command that commits the list. If none is needed, it confirms the list, unless that is outdated. */
   #nextStep({ host: { hostId, incarnation }, revision, dips: wanted }: Declaration): CommandOf<"change-dips"> | null {
     const { state } = this.#replica;
     const host = state.host(hostId);

@@ -17,7 +17,7 @@ const addressesIn = (texts: readonly string[]): HostServer["addresses"] =>
 
 export class DeclaredServer {
   readonly #replica: Pick<ReplicaView, "state" | "submit">;
-  /** Null: the state has had it. The host's other stream may have brought a newer one since. */
+  /** Addresses still to commit. Cleared once stored, so that they do not overwrite newer ones from another stream. */
   #waiting: { readonly server: HostServer; readonly revision: number } | null = null;
   #isRunning = false;
 
@@ -32,7 +32,7 @@ export class DeclaredServer {
     this.#waiting = { server: { locators, addresses }, revision };
   }
 
-  /** Call it after `take`, and with every heartbeat, which makes up for failures. */
+  /** Submits the waiting addresses. Call it after `take`, and with every heartbeat to retry after failures. */
   commit({ hostId, incarnation }: { readonly hostId: HostId; readonly incarnation: number }): void {
     const { state } = this.#replica;
     const [waiting, host] = [this.#waiting, state.host(hostId)];

@@ -1,6 +1,6 @@
 /**
- * Checks the terms that a host sends, and passes those in its first hello after a restore to the leader
- * (`stages/restored-terms.ts`).
+ * Checks the terms (epoch and active member of a pool) that a host sends. After a restore, passes those in its first
+ * hello to the leader (`stages/restored-terms.ts`).
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -11,7 +11,7 @@ import { POOLS_MAX } from "../state/apply/limits.js";
 
 /** Maximum number of epochs by which a host may be ahead of the state: a switch every second for half a year. */
 const EPOCH_LEAD_MAX = 2 ** 24;
-/** Highest epoch that a host may bring. Messages have 32 bits for it, and the upper half is left for later switches. */
+/** Highest epoch that a host may report. The field has 32 bits, and the upper half is kept for later switches. */
 const EPOCH_MAX = 2 ** 31;
 /** Maximum number of one host's declarations that are under way. The leader's queue holds 4,096 of all hosts. */
 const DECLARATIONS_AT_ONCE = 256;
@@ -23,13 +23,13 @@ export function poolTerms(terms: readonly ananta.v1.PoolTerm[], name: string): r
   return terms.map(({ poolId, epoch, dipId }) => ({ poolId: poolId as PoolId, epoch, dipId: dipId as DipId }));
 }
 
-/** False for an epoch that no switches can have reached since the term that the state knows. */
+/** False for an epoch that is too far ahead of the stored term to result from real switches. */
 export const isPlausible = ({ epoch }: ActiveTerm, known: ActiveTerm | null): boolean =>
   epoch <= Math.min(EPOCH_MAX, (known?.epoch ?? 0) + EPOCH_LEAD_MAX);
 
 /**
- * Call it before the host is registered, which ends the wait of its fenced pools. Rejects if a term may not have been
- * taken. The host then says hello again.
+ * Commits a host's terms after a restore. Call it before the registration, which ends the wait of the host's fenced
+ * pools. Rejects if a term may not have been committed; the host then repeats its hello.
  */
 export async function declareTerms(
   replica: ReplicaView,

@@ -22,7 +22,7 @@ const MEMBERS_MAX = 16_384;
 const REASON_CHARACTERS_MAX = 128;
 /** Time limit in ms for committing a report. The agent's next whole report is due by then. */
 const DEADLINE_MS = 5_000;
-/** Shortest time in ms between a host's log entries that only renew reasons. A command's output may have a date. */
+/** Minimum time in ms between a host's entries that only update reason texts, which may change with every check. */
 const REASONS_MS = 15_000;
 
 interface Reporter {
@@ -50,7 +50,7 @@ const keyOf = (pool: PoolId, dip: DipId): string => `${pool}/${dip}`;
  */
 export class HealthReports implements KnownHealth {
   readonly #replica: Replica;
-  /** Newest transition of each member that is submitted and not yet applied here. A report may take it back. */
+  /** Newest transition of each member that is submitted and not yet applied here. A later report may revert it. */
   readonly #pending = new Map<string, HealthTransition>();
   #reasonsDueMs = -Infinity;
 
@@ -75,7 +75,7 @@ export class HealthReports implements KnownHealth {
     const command = healthCommand(this, host, report, nowMs >= this.#reasonsDueMs);
     const staysDown = (one: HealthTransition): boolean => !one.healthy && !!this.memberHealth(one.poolId, one.dipId);
     if (command?.transitions.some(staysDown) === true) this.#reasonsDueMs = nowMs + REASONS_MS;
-    // Terms come first: the failure that has ended a term would otherwise begin a rival of its successor.
+    // Submit terms first. Otherwise the reported failure would start a second failover, competing with the host's.
     for (const term of this.has("singleActive") ? poolTerms(report.terms, "health.terms") : []) {
       const adoption = { kind: "adopt-term", hostId: host.hostId, ...term } as const;
       const known = this.#replica.state.activeMember(term.poolId);
@@ -93,7 +93,7 @@ export class HealthReports implements KnownHealth {
     const transitions = new Map(command.transitions.map((one) => [keyOf(one.poolId, one.dipId), one]));
     for (const [key, transition] of transitions) this.#pending.set(key, transition);
     const result = await replica.submit({ origin: null, command }, DEADLINE_MS);
-    // A replica that stays behind compares with its old state, until the agent leaves it.
+    // On a timeout, this lagging replica compares reports with its old state until the agent moves to another one.
     if (result.ok) await replica.whenApplied(result.index, DEADLINE_MS).catch(() => undefined);
     else {
       const { code, message } = result;
@@ -104,8 +104,8 @@ export class HealthReports implements KnownHealth {
 }
 
 /**
- * Returns the command with the differences, or null if there are none. `renewsReasons`: another reason of a member that
- * stays down is a difference. Throws INVALID_ARGUMENT.
+ * Returns the command with the differences, or null if there are none. `renewsReasons`: a new reason text of a member
+ * that stays down counts as a difference. Throws INVALID_ARGUMENT.
  */
 export function healthCommand(
   state: KnownHealth,
@@ -124,10 +124,10 @@ export function healthCommand(
     const known = state.memberHealth(pool, dip);
     if (healthy) return known === null ? [] : [{ poolId: pool, dipId: dip, healthy, reason: "" }];
     const told = verdictOfNumber(member.verdict);
-    if (told === "pending" && !state.has("memberFacts")) return []; // nothing would replace its reason
+    if (told === "pending" && !state.has("memberFacts")) return []; // its reason would never be updated
     const verdict = told === null || told === "passing" || !state.has("memberFacts") ? undefined : told;
     const why = reason.slice(0, REASON_CHARACTERS_MAX);
-    // The reason of a host that answers again does not wait, nor do the few steps of a promotion.
+    // `REASONS_MS` does not delay replacing a "host silent" reason, nor the few steps of a promotion.
     const mayRenew = renewsReasons || verdict === "pending";
     const isRenewed = known !== null && (isSilentText(known.reason) || (mayRenew && known.reason !== why));
     if (known !== null && known.verdict === verdict && !isRenewed) return [];

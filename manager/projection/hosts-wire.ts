@@ -1,7 +1,4 @@
-/**
- * Converts reports of MUXes on the hosts that they probe from messages, with a check of every field, and back for the
- * leader.
- */
+/** Decodes and checks the MUXes' reports of host probes, and encodes them again for forwarding to the leader. */
 import type { HostId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { AGENT_STATES } from "../../lib/dataplane/host-probe.js";

@@ -1,4 +1,4 @@
-/** Names the leader on one stream when it has changed. */
+/** Adds the leader's address to the heartbeats of one stream when the leader has changed. */
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaView } from "../replica-view.js";
 

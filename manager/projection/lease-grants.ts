@@ -1,6 +1,6 @@
 /**
- * Grants the leases of active members in fenced pools. Any replica can: it confirms a term after a linearizable read,
- * and stores nothing. `stages/handovers.ts` says why that is enough.
+ * Grants the leases of active members in fenced pools. Any replica may do so: it confirms a term after a linearizable
+ * read, and stores nothing. `stages/handovers.ts` says why that is enough.
  */
 import type { HostId } from "../../lib/core/brands.js";
 import { LEASE_MS } from "../../lib/core/lease-time.js";
@@ -10,7 +10,7 @@ import { readPoint } from "../api/read-state.js";
 import type { ReplicaView } from "../replica-view.js";
 import { poolTerms } from "./declared-terms.js";
 
-/** Maximum number of unanswered requests of a stream. An agent sends five in the time of a lease, and some at once. */
+/** Maximum number of unanswered requests of a stream. An agent sends five per lease period, plus short bursts. */
 const OPEN_MAX = 16;
 
 /** Answers the requests of one stream. Without a majority there is no answer. */

@@ -28,7 +28,7 @@ export class ManagerListChanges {
     this.#sentIndex = index;
     this.#sentGeneration = generation;
     this.#sentLevel = level;
-    // Learners are left out, because they may lag far behind. That of a joined server may be the only voter next.
+    // Learners may lag and are left out, except on joined servers: one of those may soon be the only voter.
     const joined = new Set(servers.members().map(({ nodeId }) => nodeId));
     const addresses = members
       .filter(({ nodeId, role, apiAddress }) => (role === "voter" || joined.has(nodeId)) && apiAddress !== "")

@@ -1,6 +1,6 @@
 /**
- * Commits what one stream's MUX or host reports about its networks, if the state has something else. One command is in
- * progress at a time, and only the newest report waits. Senders repeat their reports, which makes up for failures.
+ * Commits what one stream's MUX or host reports about its networks, if it differs from the state. One command is in
+ * progress at a time, and only the newest report waits. Senders repeat their reports, so no retry is needed.
  */
 import type { HostId, IpAddress } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -23,7 +23,7 @@ export class NetworkReports {
     this.#replica = replica;
   }
 
-  /** The leader refuses a command with malformed texts. */
+  /** Commits a MUX's report. Its strings are not checked here, because the leader refuses malformed ones. */
   ofMux({ name, bootId }: { readonly name: string; readonly bootId: string }, report: ananta.v1.MuxNetworks): void {
     const declared = {
       routes: report.routes,

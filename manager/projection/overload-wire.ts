@@ -1,4 +1,4 @@
-/** Load reports of MUXes as messages, and back. Decoding checks every field. */
+/** Encodes and decodes the load reports of MUXes. Decoding checks every field. */
 import type { VipId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";

@@ -159,7 +159,7 @@ export class PortReports {
     return this.#reports.get(host)?.certificateExpiresAtMs ?? 0;
   }
 
-  /** Returns the time in ms from the start of that certificate to its end; 0: not known. */
+  /** Returns the total validity period in ms of the certificate of the host's agent; 0: not known. */
   certificateLifetimeMs(host: HostId): number {
     return this.#reports.get(host)?.certificateLifetimeMs ?? 0;
   }

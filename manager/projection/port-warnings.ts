@@ -6,7 +6,7 @@ import { protocolName, type SnatProtocol } from "../state/snat/port-ranges.js";
 import type { StateMachine } from "../state/state-machine.js";
 import type { PortReports } from "./port-reports.js";
 
-/** Part of its possible ports from which a backend is reported. */
+/** Fraction of its obtainable SNAT ports that a backend must use to cause a warning. */
 const WARNING_SHARE = 0.8;
 
 const REMEDIES: Readonly<Record<PortCeiling["limit"], (vips: string) => string>> = {
@@ -35,7 +35,7 @@ export function portWarnings(state: StateMachine, reports: PortReports, host: Ho
     const enoughPorts = 1 + [...busiest.values()].reduce((sum, { ports }) => sum + ports, 0) / WARNING_SHARE;
     if (dip === null || !own.has(dipId)) continue;
     for (const ceiling of state.snatCeilings(dipId, protocol, enoughPorts)) {
-      // Flows to one destination go on at the next VIP when the first has no port left.
+      // Sum over the VIPs, because flows to one destination spill over to the next VIP when one has no port left.
       const inUse = ceiling.vips.flatMap(({ address }) => busiest.get(address) ?? []).sort((a, b) => b.ports - a.ports);
       const destination = inUse[0]?.destination ?? "";
       const usedPorts = inUse.reduce((sum, one) => sum + (one.destination === destination ? one.ports : 0), 0);

@@ -32,16 +32,14 @@ interface WirePosition {
   readonly index?: number | null;
 }
 
-/**
- * The part of a `ScopeSource` that depends on the kind of receiver. `view` and `digest` are called on a whole state.
- */
+/** The receiver-specific part of a `ScopeSource`. `view` and `digest` are never called in the middle of a log entry. */
 type ReceiverSource<Item> = Pick<ScopeSource<Item>, "codec" | "limit" | "changes" | "view" | "digest" | "shared">;
 
 export interface SessionOptions<In> {
   readonly replica: ReplicaView;
   /** Schedules a step, see `Turns`. */
   readonly later: (step: Step) => void;
-  /** Interval of heartbeats in ms. Null: they go with the replica's ticker. */
+  /** Interval of heartbeats in ms. Null: one at each tick of the replica's ticker. */
   readonly beatMs: number | null;
   /** Time in ms for a reset of flows. A receiver that takes longer is left out of the result. */
   readonly resetMs: number;
@@ -98,7 +96,7 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
       this.#beat ??= replica.ticker.add(() => this.#options.beat());
       return;
     }
-    // Rare beats have many receivers, and stay scattered.
+    // Each stream has its own timer, so that the heartbeats to thousands of agents are spread over time.
     this.#beat ??= replica.env.clock.setTimer(beatMs, () => {
       this.#beat = null;
       this.startBeats();
@@ -147,10 +145,7 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
     this.#feed?.pump();
   }
 
-  /**
-   * Schedules an update, in turns with other receivers: hundreds of agents return at the same moment when a replica has
-   * died.
-   */
+  /** Queues an update behind those of other receivers: hundreds of agents reconnect at once when a replica dies. */
   pumpLater(): void {
     if (this.#pumpsLater) return;
     this.#pumpsLater = true;

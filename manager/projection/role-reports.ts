@@ -1,4 +1,4 @@
-/** Turns what a host says about the `commands` of its members into log entries, where the state lacks it. */
+/** Converts a host's report of its members' promote and demote runs into log commands, unless the state has them. */
 import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { MEMBER_ROLES, REPORTED_RUNS_MAX } from "../../lib/dataplane/member-facts.js";

@@ -7,8 +7,8 @@
  *          `------------------- unused ------------ closed (0) <-----------------------'
  *
  * (W1) A request within its window is submitted at once. A host that seldom asks therefore waits for no turn.
- * (W2) A request beyond its window is held for a turn, and refused at the next review. Agents without windows thus get
- *      an answer before they ask a second replica.
+ * (W2) A request beyond its window is held until the window's turn, or refused at the next review (a 200 ms timer).
+ *      Agents without support for windows thus get an answer before they ask a second replica.
  * (W3) The stream is not read while it has more held requests than any agent has open. So an agent's acknowledgements
  *      and reports never wait. Those of another sender wait until its earlier requests are submitted or refused.
  * (W4) A window whose requests the leader keeps refusing closes until the next review. Such answers come at once, so
@@ -18,15 +18,15 @@
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { TenantLoad, TenantTurns, TurnTaker } from "./tenant-turns.js";
 
-/** Enough for a new backend, with a request for TCP and one for UDP. All hosts of a site may use it at once. */
+/** Initial window: one TCP and one UDP request of a new backend. Small, because all hosts may use it at once. */
 export const INITIAL_WINDOW = 2;
 /** Maximum number of open requests of an agent. */
 const WINDOW_MAX = 64;
-/** Maximum size while others wait. The other half of an agent's open requests remains for its other tenants. */
+/** Maximum window while other windows wait. It leaves half of an agent's open requests to its other tenants. */
 const CONTENDED_WINDOW_MAX = WINDOW_MAX / 2;
 /**
- * (W3) Maximum number of held requests of a stream that is read: those of an agent, and three repetitions. It is also
- * the maximum number of refusals in one review, which limits the rate at which a paused stream is read.
+ * (W3) Number of held requests above which a stream is paused: an agent's open requests, and three retries of each. It
+ * is also the maximum number of refusals in one review, which limits the rate at which a paused stream is read.
  */
 const HELD_MAX = 4 * WINDOW_MAX;
 /** (W2) Time in ms until a review. It must be below the 300 ms after which an agent sends copies. */
@@ -94,7 +94,7 @@ interface WindowContext<Request> {
 class TenantWindow<Request> implements TurnTaker {
   readonly #context: WindowContext<Request>;
   readonly #tenant: TenantLoad;
-  /** (W2) The oldest first. */
+  /** (W2) Requests beyond the window, the oldest first. */
   readonly #held: Request[] = [];
   #size = INITIAL_WINDOW;
   /** Larger size that the sender waits for; 0: none. */
@@ -165,14 +165,14 @@ class TenantWindow<Request> implements TurnTaker {
     if (isExecuted) turns.executed(this.#tenant);
     if (!this.#isStreamOver) {
       if (!isExecuted) this.#refusalCount++;
-      // While requests are expected, this answer is from before the turn.
+      // While the requests of a new turn are still expected, this answer is for an older one and must not end the turn.
       const isTurnOver = this.#expectedCount === 0 && turns.isCongested(this.#tenant);
       if (isTurnOver || this.#refusalCount >= WINDOW_MAX) this.#resize(0);
     }
     this.#update();
   };
 
-  /** Enters or leaves the tenant's queue, and uses the room that the tenant has. */
+  /** Adds this window to the tenant's queue or removes it, then grants turns while the tenant is below its limit. */
   #update(): void {
     const canSubmit = this.#held.length > 0 && this.#openCount < WINDOW_MAX;
     const needsTurn = (canSubmit || this.#wantedSize > 0) && this.#refusalCount < WINDOW_MAX; // (W4)
@@ -182,7 +182,7 @@ class TenantWindow<Request> implements TurnTaker {
     this.#context.turns.serve(this.#tenant);
   }
 
-  /** Sets the timer only if something ends with time: thousands of windows may wait for a turn. */
+  /** Removes an idle window. Starts the review timer only if something can expire: thousands of windows may wait. */
   #reviewOrRemove(): void {
     const { clock, turns } = this.#context;
     const isIdle = this.#openCount === 0 && this.#wantedSize === 0;

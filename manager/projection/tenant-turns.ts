@@ -2,8 +2,8 @@
  * Limits the open SNAT requests of each tenant, on all streams of agents to this replica together. Windows that need
  * more (stream-windows.ts) wait in the tenant's queue, and get their turns in order as answers make room.
  *
- * The limit is what the tenant was recently answered in 150 ms. It therefore follows the leader's speed and the
- * tenant's share of it, also on a follower, whose stream to the leader then carries no more of the tenant than that.
+ * The limit is the number of answers that the tenant recently got per 150 ms. It therefore follows the leader's speed
+ * and the tenant's share of it. On a follower it also limits the tenant's requests on the stream to the leader.
  */
 import type { Clock } from "../../lib/runtime/env.js";
 import { QueueShares, type SharePolicy } from "../seda/queue-shares.js";
@@ -17,7 +17,7 @@ const OPEN_REQUESTS: SharePolicy = { waitTargetMs: 150, lengthMin: 256, retryAft
 const RETRY_MIN_MS = 200;
 
 export interface TurnTaker {
-  /** Called when the tenant has room. `isContended`: others wait for their turn. */
+  /** Called when this window may send, because the tenant is below its limit. `isContended`: other windows wait. */
   takeTurn(isContended: boolean): void;
 }
 
@@ -68,12 +68,12 @@ export class TenantTurns {
     this.#shares.forget(tenant.name);
   }
 
-  /** True if the tenant asks for more than it is given. */
+  /** True if the tenant is at its limit, or has windows that wait. */
   isCongested(tenant: TenantLoad): boolean {
     return tenant.queue.size > 0 || !this.#hasRoom(tenant);
   }
 
-  /** Gives turns as long as the tenant has room. */
+  /** Grants turns to the waiting windows, in order, until the tenant reaches its limit. */
   serve(tenant: TenantLoad): void {
     for (const window of tenant.queue) {
       if (!this.#hasRoom(tenant)) return;
@@ -87,7 +87,7 @@ export class TenantTurns {
     this.#shares.served(name, 1, { left: queue.size, nowMs: this.#clock.nowMs() });
   }
 
-  /** Counts a refusal, and returns its retry time in ms. Refused requests get successive times. */
+  /** Counts a refusal, and returns its retry time in ms. The retry times of successive refusals are staggered. */
   refuse({ name, requestCount }: TenantLoad): number {
     this.refusedCount++;
     const nowMs = this.#clock.nowMs();

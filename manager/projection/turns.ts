@@ -1,6 +1,6 @@
 /**
- * Sends views to receivers in turns, for a few ms in each event-loop iteration. Two thousand agents that return at
- * once, or a MUX that needs a large view, therefore do not delay other work.
+ * Queue of work that sends views to receivers. It runs for a few ms in each event-loop iteration. Two thousand agents
+ * that return at once, or a MUX that needs a large view, therefore do not delay other work.
  */
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import { runSlice } from "../slices.js";

@@ -1,6 +1,6 @@
 /**
- * Distribution of the checks of regional endpoints over the replicas. The leader names the replicas that work, with
- * each beat to its followers. Each replica then knows its own share, without further messages: an endpoint belongs to
+ * Distribution of the checks of regional endpoints over the replicas. The leader lists the working replicas in each
+ * heartbeat to its followers. Each replica then knows its own share, without further messages: an endpoint belongs to
  * the replica with the highest hash of (replica, endpoint). If a replica fails, only its endpoints move.
  */
 import type { NodeId } from "../../lib/core/brands.js";
@@ -23,7 +23,7 @@ export class CheckShares {
     this.#changed = changed;
   }
 
-  /** Returns the replicas that check, as this leader sees its peers. */
+  /** On the leader: computes, stores and returns the replicas that run checks, which are itself and its live peers. */
   lead(peers: readonly PeerState[]): readonly NodeId[] {
     const working = peers.filter(({ lastHeardMsAgo }) => lastHeardMsAgo !== null && lastHeardMsAgo < SILENT_MS);
     const replicas = [this.#self, ...working.map(({ id }) => id)].sort((a, b) => a - b);
@@ -31,7 +31,7 @@ export class CheckShares {
     return replicas;
   }
 
-  /** Sets the replicas that check, as the leader names them. Ascending. */
+  /** Sets the replicas that run checks, from the leader's list, in ascending order. */
   follow(replicas: readonly NodeId[]): void {
     if (replicas.length === this.#replicas.length && replicas.every((id, at) => id === this.#replicas[at])) return;
     this.#replicas = replicas;

@@ -1,11 +1,10 @@
 /**
- * One check of a regional endpoint: resolves the name, opens a connection and, for http and https, judges the status of
- * the answer.
+ * One check of a regional endpoint: resolves the name, opens a connection and, for http and https, checks the status.
  *
  * (C1) A redirect is an answer like any other. It is never followed.
  * (C2) An address that only reaches this machine or its link is refused, whether it was written or resolved, and
- *      so is one that is not for the tenant. The setting `endpointCheckPrefixes` allows exceptions.
- * (C3) The first address of a name that takes the connection is judged, because clients use that one, too.
+ *      so is one that the tenant may not reach. The setting `endpointCheckPrefixes` allows exceptions.
+ * (C3) Of a name's addresses, the first that accepts the connection decides the result, because clients use it too.
  */
 import { parseIpAddress, unusableAddress } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -28,13 +27,13 @@ export interface CheckResult {
 
 export interface CheckerOptions {
   readonly env: Pick<Env, "clock" | "services">;
-  /** Canonical prefixes of addresses that may be checked all the same. */
+  /** Canonical prefixes of addresses that are exempt from (C2). */
   readonly allowedPrefixes: readonly string[];
-  /** Says what an address is that the owner of the check may not reach; null: it may. */
+  /** Returns the reason why the check's tenant may not reach the address, or null if it may. */
   readonly foreign?: (address: IpAddress) => string | null;
 }
 
-/** `address` is that of the endpoint, for checks without their own. Never rejects. */
+/** Runs one check. `address` is the endpoint's, and is used if the check names none. Never rejects. */
 export async function checkEndpoint(
   { env, allowedPrefixes, foreign }: CheckerOptions,
   check: EndpointCheck,

@@ -1,8 +1,8 @@
 /**
- * [pure] Addresses that the checks of a tenant may not reach. The Managers call them from inside the site, where the
+ * [pure] Addresses that the checks of a tenant may not reach. The Managers connect from inside the site, where the
  * tenant itself may have no access, and the tenant reads the results.
  *
- * Members of pools do not count: a tenant can name addresses there, and would end the checks of others with that.
+ * Pool membership does not prove ownership: a tenant could list any address, and so block other tenants' checks.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
@@ -21,7 +21,7 @@ export const isInPrefixes = (address: IpAddress, prefixes: readonly string[]): b
     return prefix !== null && prefixContains(prefix, address);
   });
 
-/** Says what the address is, if it is not for the tenant; null: it may be checked. It names no other tenant. */
+/** Returns the reason why the tenant may not check the address, or null if it may. The text names no other tenant. */
 export function foreignAddress(address: IpAddress, tenant: string, state: AddressFacts): string | null {
   const foreign = `not an address of tenant ${tenant}`;
   const vip = state.vipAt(address);

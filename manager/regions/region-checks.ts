@@ -122,7 +122,7 @@ export class RegionChecks {
     const { env, allowedPrefixes, state } = this.#options;
     const { tenant, name } = target.result;
     const vipFailure = ownVip === null ? null : vipHealth(ownVip, state).failure;
-    // The reason names pools and repeats what operators wrote.
+    // Hide the reason from other tenants: it names pools and quotes text that operators wrote.
     const ownFailure = vipFailure === null || ownVip?.ref.tenant === tenant ? vipFailure : "the VIP does not serve";
     const checker = { env, allowedPrefixes, foreign: (address: IpAddress) => foreignAddress(address, tenant, state) };
     const outcomes = await Promise.all(
@@ -140,7 +140,7 @@ export class RegionChecks {
       ...target.result,
       passes: failure === null || isTolerated,
       reason: failure === null || isTolerated ? "" : failure.slice(0, REASON_LENGTH_MAX),
-      roundTripMs: failure !== null ? 0 : ownVip === null ? measured : 1, // nothing is nearer than this site
+      roundTripMs: failure !== null ? 0 : ownVip === null ? measured : 1, // this site's VIP is always nearest
     };
     target.isOpen = true;
     this.#reportOpen();

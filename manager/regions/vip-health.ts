@@ -27,7 +27,7 @@ export interface PoolHealth {
   readonly up: number;
   readonly needed: number;
   readonly members: number;
-  /** Last change of each member, the newest first. A replica that starts from a snapshot only knows those to "down". */
+  /** Last change of each member, the newest first. After a start from a snapshot, only "down" changes are known. */
   readonly lastChanges: readonly MemberChange[];
 }
 
@@ -75,7 +75,7 @@ function failureOf(vip: VipObject, state: Facts, pools: readonly PoolHealth[]): 
   if (live.length === 0) return "no MUX is live";
   if (live.every((mux) => mux.drain !== undefined)) return "every live MUX is drained";
   const { problem, isUnsure } = reachOf(vip, state);
-  // Without DNS no client would come, and only clients can disprove it.
+  // An unsure problem is ignored: only client traffic can disprove it, and none would come once DNS drops the VIP.
   if (problem !== null && !isUnsure) return problem;
   const down = pools.find(({ up, needed }) => up < needed);
   return down === undefined ? null : `pool ${down.name} has ${down.up} of ${down.members} members up`;

@@ -1,6 +1,6 @@
 /**
- * [pure] Addresses that a tenant holds in the AddressPools that it shares with others, for `tenant-shares`. Resting
- * addresses count, or a tenant could empty a pool by deleting its Vips and creating others.
+ * [pure] Addresses that a tenant holds in the AddressPools that it shares with others, for `tenant-shares`. Released
+ * addresses in quarantine count too, or a tenant could exhaust a pool by deleting and creating Vips.
  */
 import { familyOf } from "../../../lib/core/address.js";
 import { includes, numberOf, sizeOf } from "../../../lib/core/address-range.js";
@@ -15,12 +15,12 @@ export type AddressFacts = Pick<StateMachine, "object" | "objects" | "restingAdd
 
 /** Addresses of one family in the pools that could serve a Vip. */
 interface AddressStock {
-  /** Index of the request's last Vip that takes one of them. */
+  /** Index in the request of the last Vip that gets one of these addresses. */
   readonly object: number;
   /** Text such as "AddressPool default". */
   readonly where: string;
   readonly size: number;
-  /** Addresses that the tenant and others hold after the request. */
+  /** Numbers of addresses that this tenant and all other tenants hold after the request. */
   readonly own: number;
   readonly others: number;
 }
@@ -32,7 +32,7 @@ export const addressPoolsIn = (state: Pick<StateMachine, "objects">): readonly A
       isOfKind("AddressPool", pool) && !pool.deleting ? { name: pool.ref.name, spec: pool.spec } : [],
     );
 
-/** Stocks from which the new Vips among `objects` take addresses. `open`: objects of the requests in progress. */
+/** Usage of the shared pools that supply the new Vips in `objects`. `open`: objects of the requests in progress. */
 export function addressStocks(
   tenant: string,
   objects: readonly ApplyObject[],

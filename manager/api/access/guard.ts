@@ -9,7 +9,7 @@ import { bidi, type Handler, type Log, type Network, type ServedStream, unary } 
 import type { RemovedServers } from "./removed-servers.js";
 import { type AnyAccess, type Caller, methodName, refused, rightTo } from "./rights.js";
 
-/** Maximum number of refusals that are remembered, more than misconfigured processes cause. */
+/** Maximum size of `#logged`: more distinct refusals than misconfigured processes cause. */
 const REFUSALS_MAX = 256;
 
 /** Limits the messages of one call to what its caller may ask and read. */
@@ -24,7 +24,7 @@ export class Guard {
   readonly #log: Log;
   /** Undefined: the site has no joined servers. */
   readonly removed: RemovedServers | undefined;
-  /** Refusals that were logged. A process repeats a refused attempt every few seconds. */
+  /** Messages of refusals already logged. Each is logged once, because refused processes retry every few seconds. */
   readonly #logged = new Set<string>();
 
   constructor(state: Caller["state"], log: Log, removed?: RemovedServers) {
@@ -60,7 +60,7 @@ export class Guard {
     });
   }
 
-  /** Returns a network that serves only the methods of `accesses`, for parts that know nothing of rights. */
+  /** Wraps a network so that it enforces `accesses`, for services that check no rights. It serves no other methods. */
   network(network: Network, accesses: readonly AnyAccess[]): Network {
     const guarded = (handler: Handler): Handler => {
       const access = accesses.find(({ name }) => name === methodName(handler.method.path));

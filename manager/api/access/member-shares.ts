@@ -1,7 +1,7 @@
 /**
- * [pure] Shared limits of which a VIP takes some for each member of its pools, so that no single object has an amount:
- * the tables of each host, and the SNAT ranges that `minPorts` reserves. Former members that drain do not count, and
- * a backend in several pools of one VIP counts for each.
+ * [pure] Shared resources that a VIP uses per member of its pools, so that the usage depends on several objects: the
+ * tables of each host, and the SNAT ranges that `minPorts` reserves. Draining former members do not count, and a
+ * backend in several pools of one VIP counts once per pool.
  */
 import type { HostId } from "../../../lib/core/brands.js";
 import { PORTS_PER_RANGE, SNAT_PROTOCOLS } from "../../../lib/core/ports.js";
@@ -15,10 +15,10 @@ import { endpointsByPool } from "../../state/views/endpoint-counts.js";
 
 export interface MemberResource {
   readonly noun: string;
-  /** True: each host has the limit for itself. False: the site has it. */
+  /** True: the limit applies to each host. False: it applies to the whole site. */
   readonly isPerHost: boolean;
   limit(muxes: readonly Mux[]): number;
-  /** Amount that the VIP takes for each member, by name of the pool. */
+  /** Amount that the VIP uses per member, by pool name. */
   perMember(vip: VipSpec): readonly (readonly [pool: string, amount: number])[];
 }
 
@@ -55,7 +55,7 @@ export interface Configuration {
   readonly pools: ReadonlyMap<string, BackendPoolSpec>;
 }
 
-/** `tenant` null: of all tenants. Otherwise `requested` has only objects of that tenant. */
+/** Overlays `requested` on the stored objects. Both are limited to `tenant`; null: all tenants. */
 export function configurationAfter(
   requested: readonly ApplyObject[],
   tenant: string | null,

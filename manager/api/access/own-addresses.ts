@@ -1,8 +1,8 @@
 /**
  * [pure] Addresses that the operator of a tenant may give to a new Vip. MUXes answer ARP for a VIP, or announce a route
- * to it, and so take the packets of any machine that has this address. Operators of the site may give any.
+ * to it, and so attract the traffic of any device with this address. Site operators may use any address.
  *
- * The address of a member cannot become a VIP, so a tenant could empty an AddressPool by naming its addresses.
+ * The address of a member cannot become a VIP, so a tenant could exhaust an AddressPool by listing them as members.
  */
 import { unusableAddress } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
@@ -21,7 +21,7 @@ import { addressPoolsIn } from "./address-shares.js";
 
 type Facts = Pick<StateMachine, "dipAt" | "muxes" | "object" | "objects" | "servers">;
 
-/** A stored Vip keeps its address. The state machine checks whether a pool is open to the tenant. */
+/** Checks the addresses of new Vips and members. The state machine checks that an AddressPool is open to the tenant. */
 export function addressProblems(
   objects: readonly ApplyObject[],
   vipPrefixes: readonly string[],

@@ -1,8 +1,8 @@
 /**
- * [pure] DNS names that the operator of a tenant may give to its objects. Operators of the site may give any.
+ * [pure] DNS names that the operator of a tenant may give to its objects. Operators of the site may use any name.
  *
  *   the site's zone    only TENANT.ZONE and the names below it
- *   the global zone    any name that is not the zone's own, not of a tenant by its label, and neither above nor below a
+ *   the global zone    any name that is not the apex, not in another's TENANT.ZONE, and neither above nor below a
  *                      name of another tenant: whoever answers _acme-challenge.NAME gets certificates for NAME
  */
 import { isWithin } from "../../../lib/documents/dns-name.js";
@@ -29,7 +29,7 @@ export function nameProblems(objects: readonly ApplyObject[], zones: readonly Zo
       return [{ object: at, path, message, code: "PERMISSION_DENIED" }];
     };
     if (object.kind === "Vip" && state.object(ref) === null) {
-      // A VIP is answered before a global endpoint of the same name.
+      // In DNS, a VIP's name would shadow another tenant's global endpoint of the same name.
       const short = tenant === DEFAULT_TENANT ? [`${ref.name}.${own.name}`] : [];
       const taken = [`${ref.name}.${tenant}.${own.name}`, ...short].find(
         (name) => (state.globalEndpointNamed(name)?.ref.tenant ?? tenant) !== tenant,

@@ -1,5 +1,5 @@
 /**
- * [pure] Checks for callers with the right "own", from which the rows of `../tables/` are made. Each throws
+ * [pure] Checks for callers with the right "own", used by the rows of `../tables/`. Each throws
  * PERMISSION_DENIED.
  *
  *   manager, MUX, host   the name in the message must be that of the certificate
@@ -12,7 +12,7 @@ import type { AnyStoredObject } from "../../state/objects.js";
 import { isVip } from "../../state/vip-map.js";
 import { type Caller, refused } from "./rights.js";
 
-/** For requests in which an empty tenant means all of them. */
+/** Restricts a request to the caller's tenant. Use it where an empty `tenant` means all tenants. */
 export function ofTenant<Request extends { readonly tenant?: string | null }>(
   request: Request,
   caller: Caller,
@@ -48,13 +48,13 @@ export function checkKind({ identity, method }: Caller, kind: ObjectKind, name: 
 export const isOfSite = (kind: string | null | undefined): boolean =>
   isKind(kind) && behaviourOf(kind).isSiteWide === true;
 
-/** Refuses a way to read that cannot limit the site's objects to those that the tenant may use. */
+/** Refuses site-wide kinds to tenant default, in methods that cannot filter them to the objects it may use. */
 export function checkNotOfSite({ identity, method }: Caller, kind: string | null | undefined, does: string): void {
   if (identity.tenant === "default" && isOfSite(kind))
     throw refused(identity, method, `${does} kind ${kind ?? ""}`, "viewer/<name> or operator/<name>");
 }
 
-/** An address that is no VIP passes: the method itself says so. */
+/** Refuses a VIP of another tenant. An address that is no VIP passes, because the handler reports that error. */
 export function checkVip({ identity, method, state }: Caller, text: string, does: string): void {
   const address = parseIpAddress(text);
   const isThis = (object: AnyStoredObject): boolean => isVip(object) && object.spec.address === address;

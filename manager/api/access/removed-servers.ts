@@ -3,12 +3,12 @@
  * the name may come back with another key, and nobody has a list of the certificates that a key got.
  *
  * (R1) Each handshake, call and message is checked against the state itself, not against a copy.
- * (R2) A replica may have missed a removal. Before a call it therefore reads the newest state. Without a majority it
- *      cannot; the call then goes on with the state here, and is checked again before anything is written.
+ * (R2) A replica may have missed a removal. Before a call it therefore reads the newest state. Without a majority the
+ *      call proceeds on the local state, and is checked again before anything is written.
  * (R3) The key of a Manager is refused only after the removal of its replica is committed, which may need its vote.
- * (R4) A connection from before a rotation of the CA goes on only if the state itself gives its key its identity.
- * (R5) A credential counts only while the state lists it as valid. One that is not listed may be newer than the state
- *      here, so it is refused only after (R2).
+ * (R4) A connection from before a rotation of the CA stays valid only if the state maps its key to its identity.
+ * (R5) A credential is accepted only while the state lists it as valid. An unlisted one may be newer than the local
+ *      state, so it is refused only after (R2).
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { type Identity, identityPath } from "../../../lib/core/identity.js";
@@ -19,13 +19,13 @@ import { refusal } from "../../stages/submission.js";
 import { credentialState, type Server } from "../../state/servers/server-table.js";
 import { readPoint } from "../read-state.js";
 
-/** Time in ms that a call waits for a leader before it counts as one without a majority. Elections are shorter. */
+/** Time in ms without a leader after which this replica assumes that there is no majority. Elections are shorter. */
 const ELECTION_MS = 1_000;
 
 const endedText = (identity: Identity): string =>
   `the credential of ${identityPath(identity)} is no longer valid: make a new one with ananta credential create`;
 
-/** A program that has joined as an operator does not count: only a new connection tells it of a new CA. */
+/** True for a process of `server`. False for a joined operator program: it must reconnect to learn of a new CA. */
 function isProcessOf(server: Server | null, { role, name }: Identity): boolean {
   if (server === null) return false;
   if (role === "manager") return server.nodeId !== 0 && name === String(server.nodeId);
@@ -80,9 +80,9 @@ export class RemovedServers implements CallerFilter {
   }
 
   /**
-   * (R2) Resolves with the replica as the handler of a call may use it. Rejects with UNAUTHENTICATED if the key is
-   * refused, and with UNAVAILABLE or BEHIND if this replica has a leader, but not its state in time. With
-   * `mayBeBehind`, a replica that catches up goes on like one without a majority.
+   * (R2) Checks the key on the newest state, and resolves with the replica view for the call's handler. Rejects with
+   * UNAUTHENTICATED if the key is refused, and with UNAVAILABLE or BEHIND if this replica has a leader but does not
+   * catch up in time. With `mayBeBehind`, a lagging replica proceeds as if there were no majority.
    */
   async confirm(identity: Identity, deadlineMs: number, mayBeBehind: boolean): Promise<ReplicaView> {
     const replica = this.#replica;
@@ -90,7 +90,7 @@ export class RemovedServers implements CallerFilter {
     this.check(identity);
     if (identity.isCredential === true && replica.state.servers.credential(identity.key ?? "") === null)
       throw new AnantaError("UNAUTHENTICATED", endedText(identity), { tls: true }); // (R5)
-    // Only the entry that begins the epoch ends credentials that were revoked after the backup.
+    // Credentials revoked after the backup still look valid until the new epoch's first entry is applied.
     if (identity.isCredential === true && replica.state.clusterEpoch < replica.config.clusterEpoch)
       throw new AnantaError("UNAVAILABLE", "this replica was restored, and takes no credential before it has a leader");
     if (isNewest) return replica;

@@ -63,7 +63,7 @@ export const methodName = (path: string): string => path.replace(/^\/(?:.*\.)?([
 export function rightTo({ name: method, does, rights }: AnyAccess, identity: Identity): Right {
   const right = rights[identity.role];
   if (right !== undefined) return right;
-  // Managers only pass requests on, so they are no help to the caller, unless nobody else may do it.
+  // Managers only forward requests, so the error suggests their role only if no other role has the right.
   const able = ROLES.filter((role) => rights[role] !== undefined);
   const others = able.filter((role) => role !== "manager");
   throw refused(identity, method, does, (others.length > 0 ? others : able).map(anyOf).join(" or "));

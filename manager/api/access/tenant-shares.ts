@@ -25,9 +25,9 @@ type Resource = SharedResource<AnyStoredObject> & { readonly kind: ObjectKind };
 const RESOURCES = KINDS.flatMap((kind) => behaviourOf(kind).shared.map((shared): Resource => ({ ...shared, kind })));
 
 /**
- * Maximum number of sessions that tenants have used at one replica within `SESSION_IDLE_MS`. A session takes memory in
- * the replicated state, and afterwards one of the tombstones that protect the retries of all clients. At this rate,
- * those last four hours.
+ * Maximum number of sessions that tenants have used at one replica within `SESSION_IDLE_MS`. A session uses memory in
+ * the replicated state, and after it expires one of the tombstones that protect the retries of all clients. At this
+ * rate, a tombstone is kept for four hours.
  */
 export const TENANT_SESSIONS_MAX = 4_096;
 /** Share of a tenant when others have used all sessions: it can still change and delete its objects. */
@@ -71,9 +71,9 @@ export class TenantShares {
   }
 
   /**
-   * Counts the session of a request that is about to enter the log. A symbol stands for one that the replica opens for
-   * the tenant. Throws FAILED_PRECONDITION for a new session beyond the share; one that exists always passes, because
-   * the request may be a retry.
+   * Counts the session of a request that is about to enter the log. A symbol denotes a session that the replica opens
+   * on the tenant's behalf. Throws FAILED_PRECONDITION for a new session beyond the share. An existing session always
+   * passes, because the request may be a retry.
    */
   useSession(tenant: string, session: string | symbol): void {
     const nowMs = this.#clock.nowMs();
@@ -110,7 +110,7 @@ export class TenantShares {
     return [exceeded(object, tenant, `${own} ${shared.noun}`, "the site", share)];
   }
 
-  /** Checks only hosts on which the tenant would have more than now. The first that is beyond its share is named. */
+  /** Checks `MEMBER_RESOURCES` where the tenant's usage would grow, and reports the first exceeded share of each. */
   #memberProblems({ tenant, objects }: Claim): RequestProblem[] {
     const state = this.#state;
     const last = objects.findLastIndex(({ ref }) => ref.kind === "Vip" || ref.kind === "BackendPool");
@@ -127,7 +127,7 @@ export class TenantShares {
       const all = usageOf(resource, configurationAfter([...open, ...objects], null, state), state);
       const limit = resource.limit(state.muxes());
       for (const [host, withoutOpen] of grown) {
-        const amount = Math.max(withoutOpen, own.get(host) ?? 0); // an open request that frees some may fail
+        const amount = Math.max(withoutOpen, own.get(host) ?? 0); // a pending decrease may still fail
         const share = this.#shareOf(tenant, limit, (all.get(host) ?? 0) - (own.get(host) ?? 0));
         if (amount <= share) continue;
         const where = host === null ? "the site" : `host ${state.host(host)?.name ?? host}`;
@@ -137,7 +137,7 @@ export class TenantShares {
     });
   }
 
-  /** A tenant may always have one address, so that the last one of a pool is of use. */
+  /** A tenant's share is at least one address. Otherwise no tenant could get the last address of a pool. */
   #addressProblems({ tenant, objects }: Claim): RequestProblem[] {
     const open = [...this.#claims].flatMap((claim) => claim.objects);
     return addressStocks(tenant, objects, open, this.#state).flatMap(({ object, where, size, own, others }) => {

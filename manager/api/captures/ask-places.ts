@@ -14,7 +14,7 @@ export interface Places {
 
 const CAPTURES: Question<typeof replicas.askCaptures, Answer> = {
   method: replicas.askCaptures,
-  deadlineMs: 3_000, // the replica may ask back about the ticket; then a MUX or host answers within 1 s
+  deadlineMs: 3_000, // covers confirming the ticket (`tickets.ts`), plus 1 s for a MUX or host to answer
   answersIn: ({ muxes, hosts }) => [
     ...Object.entries(muxes ?? {}).map(([name, answer]) => [keyOfMux(name), answer] as const),
     ...Object.entries(hosts ?? {}).map(([name, answer]) => [keyOfHost(name), answer] as const),
@@ -41,7 +41,7 @@ export async function askPlaces(
   });
 }
 
-/** Asks only those with a stream to this replica. */
+/** Asks only the MUXes and hosts that have a stream to this replica. */
 export async function askPlacesHere(
   { replica, muxStreams, agentStreams }: Parts,
   request: ananta.v1.AskCapturesRequest.$Properties,

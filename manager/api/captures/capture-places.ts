@@ -29,7 +29,7 @@ export interface CapturePlan {
 
 type Wanted = Pick<ananta.v1.StartCaptureRequest.$Properties, "tenant" | "dip" | "vip" | "host">;
 
-/** Throws INVALID_ARGUMENT unless exactly one is given, NOT_FOUND, and FAILED_PRECONDITION for a DIP without a host. */
+/** Needs exactly one of dip, vip and host. Throws INVALID_ARGUMENT, NOT_FOUND, or FAILED_PRECONDITION (no host). */
 export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wanted): CapturePlan {
   const given = [dip, vip, host].filter((text) => (text ?? "") !== "");
   if (given.length !== 1)

@@ -1,6 +1,6 @@
 /**
- * `ananta capture`: starts and stops captures on MUXes and hosts, and returns their packets. Nothing is written to the
- * log but who did it. MUXes and hosts keep the packets, and end each capture by themselves.
+ * `ananta capture`: starts and stops captures on MUXes and hosts, and returns their packets. Only an audit record is
+ * written to the log. MUXes and hosts keep the packets, and end each capture by themselves.
  */
 import { AnantaError, type ErrorCode } from "../../../lib/core/errors.js";
 import { parseFilter } from "../../../lib/packet/filter/parse-filter.js";
@@ -15,7 +15,7 @@ import { capturePlan, liveMuxes } from "./capture-places.js";
 
 const SECONDS_MAX = 604_800;
 const PACKET_BYTES = { min: 64, max: 65_535 };
-/** Maximum number of remembered parts.captureReaders. Each replica records a reader of a capture once. */
+/** Maximum size of `parts.captureReaders`. Each replica records a reader of a capture once. */
 const READERS_MAX = 1_024;
 
 type Response = ananta.v1.CaptureResponse.$Properties;
@@ -40,12 +40,12 @@ export const startCapture: OperatorHandlers["startCapture"] = async (parts, requ
     packetBytes,
   };
   await refuseNameOfOther(parts, start, places);
-  // Recorded first: nobody reads packets without a trace, even if this replica fails now.
+  // The audit record comes first, so that no capture runs unrecorded if this replica fails now.
   await recordAction(parts.replica, call, { action: "captured", subject });
   return ask(parts, places, { start });
 };
 
-/** Hosts that had no part in an earlier capture would accept its name. MUXes take part in all captures. */
+/** Refuses the name of another subject's capture. Asks the MUXes, because a host knows only its own captures. */
 async function refuseNameOfOther(
   parts: Parts,
   { name, about }: { readonly name: string; readonly about: string },
@@ -82,12 +82,12 @@ export const readCapture: OperatorHandlers["readCapture"] = async (parts, reques
   const answers = await askPlaces(parts, places, { read: { name, from: request.from } });
   const answer = answers.get(isMux ? keyOfMux(place) : keyOfHost(place));
   if (answer === undefined) throw new AnantaError("UNAVAILABLE", `${request.kind} "${place}" does not answer`);
-  // The codes are those of an `AnantaError` there.
+  // The MUX or host sends the code of its own `AnantaError`.
   if (answer.code) throw new AnantaError(answer.code as ErrorCode, `${place}: ${answer.reason ?? ""}`);
   return { packets: answer.packets ?? [], next: answer.next ?? 0, end: answer.end ?? 0 };
 };
 
-/** Answers another replica, which has recorded the action. In plain text anyone may call, so that is checked. */
+/** Handles a forwarded request. Without TLS anyone may call, so it writes an audit record unless a replica sent it. */
 export const askCaptures: ReplicaHandlers["askCaptures"] = async (parts, request, call) => {
   const { start, stop, read } = request.question ?? {};
   const name = start?.name ?? stop ?? read?.name ?? null;

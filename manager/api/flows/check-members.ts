@@ -39,7 +39,7 @@ const CHECKS: Question<typeof operator.checkMembers, Member> = {
   merge: better,
 };
 
-/** Returns the better of two carriers' answers: that which has seen the flow, or else gets further with a new one. */
+/** Picks between two carriers' answers. Prefers one that has seen the flow, then an open port, then no drop. */
 function better(first: Member, second: Member): Member {
   const meritOf = ({ answered, packetsIn, drop, ports }: Member): number =>
     answered ? 1 + Number(!drop) + 2 * Number(ports?.[0]?.result === "open") + 4 * Number(Boolean(packetsIn)) : 0;
@@ -146,8 +146,6 @@ function ruleTarget(
   return pool && { rule: rule.name, pool, members: portsOfRule(rule, pool, destinationPort) };
 }
 
-/**
- * Ports besides that of the rule on which the service may listen. If one answers instead, the rule has a wrong port.
- */
+/** Other ports to try on a backend. If one of them is open and the rule's port is not, the rule has a wrong port. */
 const otherPorts = ({ spec }: PoolObject, destinationPort: number): readonly number[] =>
   [spec.probe?.port ?? 0, destinationPort].filter((port) => port !== 0);

@@ -52,7 +52,7 @@ export const explainFlow: OperatorHandlers["explainFlow"] = async ({ replica, mu
   };
 };
 
-/** Only a MUX that has a dispatched connection in its table knows the member. */
+/** Corrects the decision by the MUXes' flow tables, because a MUX may have chosen another member than the hash. */
 function withFlowTables({ state }: ReplicaView, decision: FlowDecision, views: readonly MuxView[]): FlowDecision {
   const { steps, dipId, isDispatched } = decision;
   const view = views.find(({ inFlowTable, dip }) => inFlowTable && dip);

@@ -24,15 +24,15 @@ const LIMIT_DEFAULT = 100;
 const LIMIT_MAX = 1_000;
 /** Maximum number of searches at a time, since each one asks every host. */
 const SEARCHES_MAX = 8;
-/** Part of them that may be for one tenant. */
+/** Maximum number of concurrent searches for one tenant. */
 const TENANT_SEARCHES_MAX = SEARCHES_MAX / 2;
 const RETRY_AFTER_MS = 500;
 
-/** Flows and answers by name of the host. */
+/** Result of the search on one host. */
 interface Found {
   readonly flows: readonly FlowRecord[];
   readonly hasMore: boolean;
-  /** Reason for which the host has no records; empty: it has answered. */
+  /** Why the host returned no records; empty if the search succeeded. */
   readonly reason: string;
 }
 
@@ -113,7 +113,7 @@ function queryOf(
   const ownOn = (host: Host): readonly DipId[] =>
     state.dipsOn(host).flatMap((one) => (one.tenant === tenant ? one.dipId : []));
   const hosts = state.hosts().filter((host) => (tenant === "" ? host.dips : ownOn(host)).length > 0);
-  // DIPs that have left their host are included, except for a tenant: its hosts may have backends of others.
+  // An empty list also matches former DIPs. A tenant's query lists its DIPs, because hosts may be shared with others.
   const dipIds = placed !== null ? state.withPortDips([placed.dipId]) : tenant === "" ? [] : hosts.flatMap(ownOn);
   const query = {
     ...(flow ? { flow: checkFlow(flow) } : {}),
@@ -167,7 +167,7 @@ function checkLimit(limit: number): number {
   throw new AnantaError("INVALID_ARGUMENT", `limit: ${limit} flows; use at most ${LIMIT_MAX}`);
 }
 
-/** Null: the field is empty. */
+/** Parses an optional address; null if the field is empty. */
 function address(text: string | null | undefined, where: string): IpAddress | null {
   if (!text) return null;
   const parsed = parseIpAddress(text);

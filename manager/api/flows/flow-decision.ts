@@ -47,13 +47,13 @@ export interface FlowDecision {
   readonly steps: readonly Step[];
   /** DIP that gets the flow; null: its packets are dropped. */
   readonly dipId: DipId | null;
-  /** Present if a MUX may choose another member, by facts that the Managers do not have. */
+  /** Present if a MUX may choose another member, by load, affinity or other state that only MUXes have. */
   readonly isDispatched?: true;
 }
 
 const PORTS_PER_RANGE = 8;
 
-/** The ports of one VIP. A rule is an index of `rules`. */
+/** Builds the port look-up tables of one VIP. A rule is identified by its index in `rules`. */
 function portTables(
   state: StateMachine,
   vip: VipObject,
@@ -97,7 +97,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
   const rules = items.filter((item) => item.kind === "rule");
   const owner = ownerOfPort(portTables(state, vip, items, rules), shown.vipId, flow.protocol, flow.destinationPort);
   const portText = `${protocolText(flow.protocol)} port ${flow.destinationPort}`;
-  if (kindOf(owner) === EXACT_RULE) return byRule(rules[targetOf(owner)]!); // an index of `rules`, also below
+  if (kindOf(owner) === EXACT_RULE) return byRule(rules[targetOf(owner)]!); // the target indexes `rules`
   step("rule", `none has ${portText}`);
   const dipId = targetOf(owner) as DipId;
   if (kindOf(owner) === INBOUND_NAT) {
@@ -160,7 +160,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
   }
 }
 
-/** Reasons for which a MUX passes over the member of its first choice. */
+/** Reasons for which a MUX may skip the member that it selected first. */
 const obstaclesOf = ({ redispatch, slowStartSeconds }: Dispatch, hasLimits: boolean): readonly string[] => [
   ...(redispatch ? ["refuses it or does not answer"] : []),
   ...(hasLimits ? ["is full"] : []),

@@ -34,7 +34,7 @@ const RESETS: Question<typeof operator.resetFlows, number> = {
 export async function resetFlows(parts: Parts, request: Request, call: CallContext): Promise<Response> {
   const { replica, tickets } = parts;
   const filter = filterOf(replica, request);
-  const subject = subjectOf(replica, request); // before the flows end: afterwards the VIP may be gone
+  const subject = subjectOf(replica, request); // looked up first: the VIP may be deleted meanwhile
   const { state } = replica;
   const dip = request.dip === "" ? null : dipOf(replica, request);
   const tenant = call.identity?.tenant ?? null;

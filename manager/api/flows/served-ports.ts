@@ -28,8 +28,8 @@ export function portsOfRule(rule: Rule, pool: PoolObject, destinationPort: numbe
 }
 
 /**
- * Rule of inbound NAT that takes the VIP's port, and the backend to which the port belongs; null: none. A rule for TCP
- * and one for UDP may have the same ports.
+ * Returns the inbound NAT rule that matches the VIP's port, and the backend that owns the port; null: none. A rule for
+ * TCP and one for UDP may have the same ports.
  */
 export function natTarget(
   { natPorts }: VipObject,
@@ -56,7 +56,7 @@ export interface ServedPort {
   readonly port: number;
 }
 
-/** Ports of one backend that clients reach. Rules for several ports are left out: they need no certain port. */
+/** Ports of one backend that clients reach. Range and all-port rules are left out: they have no fixed port. */
 export function servedPorts(
   state: Pick<StateMachine, "object" | "objects">,
   tenant: string,

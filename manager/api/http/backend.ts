@@ -40,7 +40,7 @@ export class Backend {
     this.#untilMs = untilMs;
   }
 
-  /** Adds an origin to a request that needs one. Rejects with CANCELLED if the caller has gone before. */
+  /** Adds an origin to a request that needs one. Rejects with CANCELLED if the client has already disconnected. */
   async call<Request, Response>(method: Method<Request, Response>, request: NoInfer<Request>): Promise<Response> {
     const { env, handlers } = this.#methods;
     const { peer, identity, signal } = this.#call;

@@ -18,7 +18,7 @@ export function refuseWebPages(
 ): void {
   if (call.header("origin") !== undefined || (call.header("sec-fetch-site") ?? "none") !== "none")
     throw new AnantaError("PERMISSION_DENIED", "web pages may not call this API; send no header Origin");
-  // A page whose name leads to this address (DNS rebinding) reads without an Origin. With TLS the browser refuses it.
+  // With DNS rebinding, a page sends no Origin, so check the host name. With TLS the browser's own check stops it.
   const host = hostOf(authority ?? "localhost");
   if (call.identity !== null || IP_ADDRESS.test(host) || host === "localhost" || host === hostOf(ownAddress)) return;
   throw new AnantaError(

@@ -23,7 +23,7 @@ export const OBJECT = "Object";
 /** JSON form of a scalar type or an enum. */
 interface Scalar {
   readonly schema: JsonSchema;
-  /** Right values, in words. */
+  /** Description of the valid values, for error messages. */
   readonly expected: string;
   /** Returns undefined for a wrong value. */
   read(json: unknown): unknown;
@@ -57,7 +57,7 @@ const BYTES: Scalar = {
   write: (value) => Buffer.from((value as Uint8Array | undefined) ?? []).toString("base64"),
 };
 
-/** A number without a word, as from a newer MUX, is written as a number. */
+/** An enum value without a known name, as from a newer MUX, is written as a number. */
 const enumeration = (numbers: Readonly<Record<string, number>>): Scalar => ({
   schema: { type: "string", enum: Object.keys(numbers) },
   expected: alternatives(Object.keys(numbers)),
@@ -113,7 +113,7 @@ export function messageFromJson(type: string, json: unknown, path: readonly Path
   return message;
 }
 
-/** Throws INVALID_ARGUMENT, so that a misspelt `dryRun` changes nothing. */
+/** Looks up a field. Throws INVALID_ARGUMENT for an unknown name, so that a misspelt `dryRun` changes nothing. */
 export function fieldNamed(fields: readonly FieldShape[], name: string, path: readonly PathKey[]): FieldShape {
   const field = fields.find((one) => one.name === name);
   if (field !== undefined) return field;
@@ -128,7 +128,7 @@ export function fieldFromJson({ type, label }: FieldShape, json: unknown, path: 
   }
   if (label !== "list") return valueFromJson(type, json, path);
   if (!Array.isArray(json)) throw mistake(path, `${show(json)} is not a list`);
-  if (type === OBJECT) return wireFromDocuments(json); // reports the problems of all together
+  if (type === OBJECT) return wireFromDocuments(json); // reports the problems of all objects at once
   return json.map((item, at) => valueFromJson(type, item, [...path, at]));
 }
 

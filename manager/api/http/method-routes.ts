@@ -10,7 +10,7 @@ import { type Backend, LINES_TYPE, methodShape } from "./backend.js";
 import { type Json, messageFromJson, messageToJson, OBJECT, SCALARS, shapeOf } from "./json-messages.js";
 import { JSON_TYPE, type Route } from "./route.js";
 
-/** Streams in both directions, and methods that only replicas may call, stay with gRPC. */
+/** Bidirectional streams, and methods that only replicas may call, get no HTTP route. */
 export function methodRoutes(row: Row): readonly Route[] {
   const callers = ROLES.filter((role) => role !== "manager" && row.rights[role] !== undefined);
   if (row.kind === "bidi" || callers.length === 0) return [];
@@ -49,7 +49,7 @@ export function methodRoutes(row: Row): readonly Route[] {
   return [get, post];
 }
 
-/** Viewers change nothing, except by methods that are open to every role because their requests carry a proof. */
+/** A method is read-only if viewers may call it, unless every role may: those are authorized by a signature. */
 const onlyReads = ({ rights }: Row): boolean => rights.viewer === "all" && ROLES.some((role) => !(role in rights));
 
 const lowerFirst = (word: string): string => word.charAt(0).toLowerCase() + word.slice(1);

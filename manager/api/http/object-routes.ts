@@ -27,7 +27,7 @@ function routesOf(kind: ObjectKind): readonly Route[] {
   const isTenant = kind === "Tenant";
   const collection = isTenant ? "/v1/tenants" : `/v1/tenants/{tenant}/${plural}`;
   const document = { [JSON_TYPE]: kind };
-  /** Gives a handler what the path says. */
+  /** Wraps a handler, and passes it the kind and the path's variables. */
   const on =
     (handle: (resource: Resource, ...rest: Parameters<Route["handle"]>) => ReturnType<Route["handle"]>) =>
     (...[request, backend]: Parameters<Route["handle"]>) =>

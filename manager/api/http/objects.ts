@@ -20,7 +20,7 @@ export interface Resource {
   readonly name?: string;
 }
 
-/** Limits of the warnings in headers, of which some clients take only 16 kB. /v1/apply returns all in its body. */
+/** Limits of Warning headers: some clients accept only 16 kB of headers. /v1/apply returns all warnings in its body. */
 const WARNINGS_MAX = 10;
 const WARNING_CHARACTERS_MAX = 500;
 
@@ -113,7 +113,7 @@ async function onStored(
   }
 }
 
-/** Writes on the condition that `stored` is stored; null: that nothing is; undefined: on none but the object's own. */
+/** Writes only if `stored` is still current. Null: only creates. Undefined: checks only the body's own generation. */
 async function write(
   object: WireObject,
   stored: WireObject | null | undefined,
@@ -130,7 +130,7 @@ async function write(
   const [outcome] = outcomes ?? [];
   if (outcome === undefined) return jsonAnswer(200, documentFromWire(written), headers); // a dry run
 
-  // Apply has waited for this replica's state. If that is late or has changed again, the answer is the written object.
+  // Apply has waited for the local state, so read the object back. If its generation differs, return what was sent.
   const ref = { kind, tenant: outcome.tenant ?? "", name: outcome.name ?? "" };
   const generation = outcome.generation ?? 0;
   const found = await find({ ref, stale: true }, backend).catch(() => null);

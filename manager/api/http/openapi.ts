@@ -143,7 +143,7 @@ const listSchema = (item: string): JsonSchema => ({
   required: ["kind", "items"],
 });
 
-/** Schemas that follow neither from a message nor from a kind. */
+/** Hand-written schemas, which are derived neither from a message nor from a kind. */
 const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
   [OBJECT]: {
     description: "An object of any kind. In a `deleted` event its spec may be empty.",

@@ -1,8 +1,8 @@
 /**
- * Origins for changes whose caller sends none. Each tenant has its own session, which counts towards its share.
+ * Generates origins (request ids) for callers that send none. Each tenant has one session, counted in its share.
  *
- * Many requests never reach the log, so it is unknown whether the cluster has a session, and since when. A session
- * therefore ends while any of its numbers can still create it, and before it can expire (manager/state/sessions.ts).
+ * Many requests never reach the log, so it is unknown whether the cluster has a session, and since when. So a session
+ * is replaced while any of its sequence numbers can still create it, and before it can expire (state/sessions.ts).
  */
 import { hex } from "../../../lib/core/hex.js";
 import type { Env } from "../../../lib/runtime/env.js";
@@ -10,7 +10,7 @@ import { SESSION_IDLE_MS, SESSION_WINDOW, type Origin } from "../../state/sessio
 
 export class Origins {
   readonly #env: Pick<Env, "clock" | "entropy">;
-  /** Latest origin of each tenant; null: of all other callers. */
+  /** Latest origin by tenant. The key null is for all callers without a tenant. */
   readonly #latest = new Map<string | null, Origin>();
   #validUntilMs = -Infinity;
 

@@ -6,7 +6,7 @@ import { DEFAULT_DEADLINE_MS } from "../../../lib/runtime/serving.js";
 import type { FieldShape } from "../../../proto/gen/shapes.js";
 import { fieldFromJson, fieldNamed, type Json, mistake } from "./json-messages.js";
 
-/** Longest deadline in seconds. A connection on which nothing moves is closed after 60 s. */
+/** Longest deadline in seconds. An idle connection is closed after 60 s. */
 export const WAIT_SECONDS_MAX = 50;
 
 type Headers = Pick<HttpCall, "header">;
@@ -46,7 +46,7 @@ function valueOf(type: string, text: string): unknown {
   return (type === "double" || type === "float") && /^-?\d+(\.\d+)?$/.test(text) ? Number(text) : text;
 }
 
-/** A form of a web page cannot send any of the `mediaTypes`. */
+/** Parses the JSON body. Requiring one of the `mediaTypes` blocks HTML forms, which cannot send them (CSRF). */
 export function bodyOf(call: Pick<HttpCall, "header" | "body">, mediaTypes: readonly string[]): unknown {
   const [given = ""] = (call.header("content-type") ?? "").toLowerCase().split(";");
   if (!mediaTypes.includes(given.trim())) {

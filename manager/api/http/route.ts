@@ -15,10 +15,10 @@ export interface Route {
   readonly id: string;
   readonly tag: string;
   readonly description: string;
-  /** Path of a method. A role that may not call it is refused before its body takes any time. */
+  /** Path of the gRPC method whose rights apply. Other roles are refused before the body is parsed. */
   readonly needs?: string;
   readonly query: readonly FieldShape[];
-  /** Name of a schema for each media type that the body may have. Absent: it has none. */
+  /** Schema name for each media type that the request body may have. Absent: the route has no body. */
   readonly body?: Content;
   /** Successful answers by status. */
   readonly answers: Readonly<Record<number, Content>>;

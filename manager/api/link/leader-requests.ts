@@ -1,11 +1,11 @@
 /**
- * Takes the requests that reach this replica to the leader, wherever it is, and returns their results. Only the leader
- * proposes.
+ * Forwards the requests that reach this replica to the leader, wherever it is, and returns their results. Only the
+ * leader proposes.
  *     submit --> open at the leader --> result
  *        |          ^         `-- NOT_LEADER, LEADERSHIP_LOST: repeated, at the next leader
  *        `-- waits -'
- * Requests for SNAT ports wait in a stage with the leader's own policy: while there is no leader, and while as many as
- * a remote leader takes are open there. All other requests wait only while there is no leader.
+ * Requests for SNAT ports wait in a stage with the leader's own policy: while there is no leader, and while a remote
+ * leader has `openMax.snat` of them in flight. All other requests wait only while there is no leader.
  *
  * (I1) Every request gets exactly one result, at its deadline at the latest.
  * (I2) A request that returns with NOT_LEADER or LEADERSHIP_LOST is sent again to the next leader; its origin makes
@@ -28,7 +28,7 @@ import type { Leader } from "../../leader.js";
  * Maximum number of requests other than for SNAT ports that wait for a leader. Every host of a site may register again.
  */
 const WAITING_MAX = 65_536;
-/** Retry time in ms for such requests when the queue, or the link to the leader, is full. */
+/** Retry time in ms for requests other than for SNAT ports, when their queue or the link to the leader is full. */
 const FULL_RETRY_MS = 500;
 /** Interval in ms at which deadlines are checked. */
 const SWEEP_MS = 50;
@@ -61,7 +61,7 @@ export interface LeaderRequestsOptions {
   readonly clock: Clock;
   /** Tenant of a request for SNAT ports. Null for all other requests, and for one that was executed already. */
   readonly snatTenant: (submitted: SubmittedCommand) => string | null;
-  /** Called with the error of a defect. */
+  /** Called with an unexpected error, which indicates a bug. */
   readonly failed: (error: unknown) => void;
 }
 
@@ -100,7 +100,7 @@ export class LeaderRequests {
     return { name: policy.name, priority: policy.priority, events: counters };
   }
 
-  /** Names the leader from now on; null while none is known or reachable. */
+  /** Sets the leader that gets the requests; null while none is known or reachable. */
   setLeader(leader: Leader | null): void {
     this.#leader = leader;
     if (leader !== null) this.#handOverWaiting(leader);
@@ -146,7 +146,7 @@ export class LeaderRequests {
     else this.#answered(request, full(`${WAITING_MAX} requests wait for a leader`));
   }
 
-  /** In parts, because tens of thousands of requests may have waited for the end of an election. */
+  /** Sends the waiting requests to the leader in slices: tens of thousands may have queued during an election. */
   #handOverWaiting(leader: Leader): void {
     if (leader !== this.#leader) return;
     const endMs = this.#clock.nowMs() + HANDING_MS;
@@ -167,7 +167,7 @@ export class LeaderRequests {
     const leader = this.#leader;
     if (request.resolve === null) return;
     if (leader === null) {
-      this.#route(request); // it left in the middle of a batch
+      this.#route(request); // the leader was lost in the middle of a batch
       return;
     }
     if (!request.wanted()) {
@@ -198,7 +198,7 @@ export class LeaderRequests {
   #answered(request: PendingRequest, result: CommandResult): void {
     if (request.resolve === null) return;
     if (!result.ok && result.code === "LEADERSHIP_LOST") request.isUncertain = true;
-    // (I3) A refusal from before the log says nothing about an earlier attempt that may have been executed.
+    // (I3) If this attempt was refused before it reached the log, an earlier one may still have been executed.
     const isInconclusive = !result.ok && request.isUncertain && result.index === 0;
     if (result.ok || !(result.code === "NOT_LEADER" || isInconclusive)) {
       this.#finish(request, result);

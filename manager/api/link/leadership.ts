@@ -22,7 +22,7 @@ export interface LeadershipOptions {
   readonly acknowledgements: Acknowledgements;
   /** Asks hosts over their streams to this replica. */
   readonly askHosts: (hosts: readonly HostId[], reportHealth: boolean) => void;
-  /** Called with the error of a defect. */
+  /** Called with an unexpected error, which indicates a bug. */
   readonly failed: (error: unknown) => void;
 }
 
@@ -54,8 +54,7 @@ export class Leadership implements ServiceLinks {
       clock: env.clock,
       snatTenant: ({ origin, command }) => {
         if (command.kind !== "allocate-snat") return null;
-        // A refusal says that nothing was done. A request that was executed must get its answer from the leader
-        // instead.
+        // The SNAT queue may refuse a request as "not executed", so the retry of an executed request bypasses it.
         if (origin !== null && state.decisionOn(origin).kind !== "execute") return null;
         return state.dip(command.dipId)?.tenant ?? "unknown";
       },
@@ -63,7 +62,7 @@ export class Leadership implements ServiceLinks {
     });
   }
 
-  /** The leader for reports and leases. Without a leader the remote one ignores them. */
+  /** Destination of reports and lease renewals. While there is no leader, `RemoteLeader` discards them. */
   get leader(): Leader {
     return this.#options.pipeline.isLeading ? this.#local : this.#remote;
   }

@@ -1,12 +1,12 @@
 /**
- * Tells whether a follower's link to the leader works. Beats alone do not show that: they arrive also while a large
- * request is stuck on its way to the leader. So each beat says how many messages the leader has received.
+ * Tells whether a follower's link to the leader works. Heartbeats alone do not show that: they arrive also while a
+ * large request is stuck on its way to the leader. So each heartbeat has the number of messages the leader received.
  */
 export class LinkHealth {
   /** Time in ms up to which the link has worked, or at which the leader became known. Null: there is no leader. */
   #workedAtMs: number | null = null;
   #sentCount = 0;
-  /** Number of a message on this stream that the leader has not confirmed; 0: none. */
+  /** Sequence number of the message whose receipt the leader must confirm next; 0: none. */
   #awaited = 0;
 
   follow(hasLeader: boolean, nowMs: number): void {
@@ -22,7 +22,7 @@ export class LinkHealth {
     this.#awaited ||= this.#sentCount;
   }
 
-  /** Notes a beat. `received` is 0 from a leader of release 0.4.0. */
+  /** Records a heartbeat. `received`: number of messages that the leader has received; always 0 from release 0.4.0. */
   beat(received: number, nowMs: number): void {
     if (received > 0 && received < this.#awaited) return;
     this.#workedAtMs = nowMs;

@@ -53,6 +53,6 @@ export class LocalLeader implements Leader {
   }
 }
 
-/** False for a leader without a working quorum: it must not keep a MUX announcing. */
+/** True if this leader may confirm MUX lease renewals. Without a recent quorum it must not keep a MUX announcing. */
 export const confirmsRenewals = ({ quorumAgeMs, config }: Pick<ReplicaView, "quorumAgeMs" | "config">): boolean =>
   quorumAgeMs() < config.mux.leaseMs / 4;

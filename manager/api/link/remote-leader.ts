@@ -1,6 +1,6 @@
 /**
- * Another replica as the leader. Requests and reports go to it over one stream (proto/ananta/v1/replica.proto), answers
- * and muxSafeIndex return. The stream leads to the replica that Raft names as leader, and is reopened while it leads.
+ * A follower's link to the leader. One stream (proto/ananta/v1/replica.proto) carries requests and reports up, and
+ * answers and muxSafeIndex back. It goes to the replica that Raft names as leader, and is reopened while that leads.
  */
 import type { HostId, LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
@@ -37,11 +37,9 @@ const REOPEN_MS = 10;
 const FIRST_OPEN_MS = 3;
 /** Silence in ms, beyond an announced pause, after which the stream counts as dead. Beats are due every 100 ms. */
 const SILENCE_MS = 500;
-/** That time grows up to this one when it expires: a distant leader or a slow name server needs more for a stream. */
+/** Upper bound in ms of the silence timeout, which grows at each expiry: a distant leader or slow DNS needs longer. */
 const SILENCE_MAX_MS = 12_000;
-/**
- * Interval in ms at which connections to all replicas are kept open. Any of them may lead next, without a handshake.
- */
+/** Interval in ms for reconnecting to all replicas, so that a change of the leader needs no new handshake. */
 const WARM_MS = 2 * IDLE_TICKER_MS;
 /** Limits of one message between replicas, well below the 4 MB that a receiver accepts. */
 const ITEMS_PER_MESSAGE = 1_024;
@@ -57,7 +55,7 @@ export interface RemoteLeaderOptions {
 }
 
 export class RemoteLeader implements Leader {
-  /** SNAT: the leader's next two batches, if all of them were from here. */
+  /** Maximum numbers of requests in flight. The SNAT limit is enough to fill two of the leader's batches. */
   readonly openMax = { snat: 2_048, others: 16_384 };
   readonly #options: RemoteLeaderOptions;
   readonly #channels = new Map<NodeId, { readonly address: string; readonly channel: Channel }>();
@@ -77,16 +75,16 @@ export class RemoteLeader implements Leader {
   #muxReports = new Map<string, MuxReport>();
   #hostReports = new Map<HostId, LogIndex>();
   #flush: Timer | null = null;
-  /** Renewals by MUX process, from the newest beat that has any. Such a beat lists all that the leader confirms. */
+  /** Confirmed lease renewal by MUX process, from the newest heartbeat that has any. Its list is complete. */
   readonly #confirmed = new Map<string, number>();
-  /** Time since the leader began to lead, as its newest full beat says, and when that arrived. */
+  /** Time in ms for which the leader has led, from its newest full heartbeat, and that heartbeat's arrival time. */
   #leading: { readonly ms: number; readonly heardAtMs: number } | null = null;
 
   constructor(options: RemoteLeaderOptions) {
     this.#options = options;
   }
 
-  /** Names the leader that Raft knows. Null: none, or this replica itself. */
+  /** Connects to the leader that Raft reports. Null: there is none, or this replica leads. */
   follow(leader: { readonly nodeId: NodeId; readonly term: Term } | null): void {
     if (leader?.nodeId === this.#leader?.nodeId && leader?.term === this.#leader?.term) return;
     this.#leader = leader;
@@ -163,7 +161,7 @@ export class RemoteLeader implements Leader {
     return this.#health.troubleMs(this.#options.replica.env.clock.nowMs());
   }
 
-  /** 0 after a silence: this replica, the leader or both were paused, and MUXes may not have reached the leader. */
+  /** Time in ms for which the leader has led. 0 after a long silence, in which MUXes may not have reached it. */
   leadingMs(): number {
     if (this.#leading === null) return 0;
     const agoMs = this.#options.replica.env.clock.nowMs() - this.#leading.heardAtMs;
@@ -175,7 +173,7 @@ export class RemoteLeader implements Leader {
     if (leader === null) return;
     const channel = this.#channel(leader.nodeId);
     if (channel === null) {
-      // It joined in a part of the log that has not arrived here yet.
+      // The leader's address is unknown: it joined in a part of the log that has not arrived here yet.
       this.#reopen = this.#options.replica.env.clock.setTimer(REOPEN_MS, () => this.#open());
       return;
     }
@@ -190,7 +188,7 @@ export class RemoteLeader implements Leader {
         const pauseMs = message.beat?.pauseMs ?? 0;
         this.#heardAtMs = Math.max(this.#heardAtMs, this.#options.replica.env.clock.nowMs() + pauseMs);
         if (pauseMs > 0) {
-          this.#silence?.cancel(); // it would wake this process in the pause
+          this.#silence?.cancel(); // the old timer would wake this process during the pause
           this.#listenForSilence(stream, this.#patience.limitMs(this.#heardAtMs));
         }
         this.#receive(message);
@@ -217,7 +215,7 @@ export class RemoteLeader implements Leader {
       }
       this.#patience.waited(limitMs, clock.nowMs());
       this.#drop(new AnantaError("UNAVAILABLE", `the leader was silent for ${limitMs} ms`));
-      this.#forgetChannel(); // the other end of the connection may be gone, and another stream on it would be as silent
+      this.#forgetChannel(); // the TCP connection may be dead, so the next stream needs a new one
       this.#reopen = clock.setTimer(REOPEN_MS, () => this.#open());
     };
     if (silentMs() < limitMs) checkSilence();
@@ -248,7 +246,7 @@ export class RemoteLeader implements Leader {
   #receive(message: Down): void {
     if (message.welcome) this.#welcomed();
     else if (message.results) {
-      // The index first, so that this replica may show the grants in this message to agents.
+      // Advance muxSafeIndex before replying, so that this replica may pass the grants in this message to agents.
       this.#options.replica.muxSafeIndex.advance(message.results.muxSafeIndex as LogIndex);
       for (const { id, result } of message.results.results) {
         const submission = this.#awaiting.get(id);

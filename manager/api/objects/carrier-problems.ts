@@ -1,4 +1,4 @@
-/** Faults of a pool's carriers. They leave its members up, so that nothing else would show them. */
+/** Faults of a pool's carriers. The members may stay up despite them, so member health alone would not show them. */
 import { listed } from "../../../lib/core/listed.js";
 import { agentlessMembers } from "../../../lib/objects/backend-pool.js";
 import { memberName } from "../../../lib/objects/member-names.js";

@@ -17,7 +17,7 @@ import { listed } from "../../../lib/core/listed.js";
 
 type NatRule = VipSpec["inboundNat"][number];
 
-/** One sentence for each object and reason. `state` is that before the change. */
+/** Returns one warning for each object and reason. `state` is the state before the change. */
 export function endedConnections(objects: readonly ApplyObject[], state: StateMachine): readonly string[] {
   return objects.flatMap(({ ref, object }) => {
     const stored = state.object(ref);
@@ -29,7 +29,7 @@ export function endedConnections(objects: readonly ApplyObject[], state: StateMa
   });
 }
 
-/** The same for deletions. Only a VIP has connections: objects in use cannot be deleted. */
+/** Warns of connections that deletions end. Only a VIP has connections: objects in use cannot be deleted. */
 export function endedByDeletion(
   objects: readonly { readonly ref: ObjectRef }[],
   state: Pick<StateMachine, "object">,
@@ -62,7 +62,7 @@ function ofVip(name: string, before: VipSpec, after: VipSpec): readonly string[]
   return removed.length === 0 ? [] : [`VIP ${name}: open connections to ${listed(ports)} are reset`];
 }
 
-/** True if the backends keep their ports, as they do while a rule of the same name has them. */
+/** True if backends keep their inbound NAT ports: the rule keeps its name and protocol, and still covers the ports. */
 function keepsPorts(before: NatRule, after: NatRule): boolean {
   const [had, has] = [portsIn(before.ports), portsIn(after.ports)];
   return (
@@ -102,7 +102,7 @@ function ofPool(name: string, before: BackendPoolSpec, after: BackendPoolSpec): 
   ];
 }
 
-/** Managers do not know the builds of MUXes and hosts, so they only warn of a table that some compute wrongly. */
+/** Warns if the Maglev table grows, or is too large for old builds. Managers do not know which builds are running. */
 function ofTable(name: string, stored: PoolObject | null, spec: BackendPoolSpec): readonly string[] {
   const before = stored === null ? 0 : capacityWith(stored, stored.spec);
   const after = capacityWith(stored, spec);

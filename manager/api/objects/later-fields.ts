@@ -24,7 +24,7 @@ const WARNINGS_MAX = 5;
 
 /** Feature level whose fields the client knows. `named` is the one in its request; 0: none. */
 export function levelOfClient(named: number, objects: readonly ApplyObject[]): number {
-  // An older client passes on a probe's protocol without knowing it.
+  // An older client copies a health check's protocol without knowing it, so that field does not prove its level.
   const most = named === 0 ? FEATURE_LEVEL_MAX : LEVEL_OF.serviceProbes - 1;
   let level = Math.max(FEATURE_LEVEL_FIRST, named);
   while (level < most && levelProblems(objects, level).length > 0) level++;
@@ -43,10 +43,10 @@ export function withLaterFields(
     const { ref, object } = wanted;
     const stored = state.object(ref);
     if (stored === null) return wanted;
-    const given = documentFromWire(messages[at] ?? {})["spec"] as Mapping; // it was validated
+    const given = documentFromWire(messages[at] ?? {})["spec"] as Mapping; // the message was validated before
     const withFields = (fields: readonly LeftOut[]): ObjectSpec =>
       readSpec(ref.kind, fields.reduce(withField, { ...object.spec }), FEATURE_LEVEL_MAX);
-    // If the object needs a later level anyway, all that is left out is kept.
+    // Keep the omitted fields that need a level above the client's: all of them, if the object needs one anyway.
     const later = leftOut({ ...stored.spec }, { ...object.spec }, given).filter(
       (field) => levelProblems([{ ...wanted, object: withFields([field]) }], level).length > 0,
     );
@@ -73,7 +73,7 @@ interface LeftOut {
   readonly name?: string;
 }
 
-/** The wanted members with their stored fields above `level`; empty: none would lose one. */
+/** Returns the requested members with their stored fields above `level` restored; empty if no member lost any. */
 function leftOutOfMembers(stored: BackendPoolSpec, { members }: BackendPoolSpec, level: number): readonly LeftOut[] {
   const nameOf = namerOf(stored.members, members);
   const before = new Map(stored.members.map((member) => [nameOf(member), member]));
@@ -90,7 +90,7 @@ function leftOutOfMembers(stored: BackendPoolSpec, { members }: BackendPoolSpec,
   return names.size === 0 ? [] : [{ path: ["members"], value, name: [...names].join(" and ") }];
 }
 
-/** The wanted rules with their stored fields above `level`; empty: none would lose one. */
+/** Returns the requested rules with their stored fields above `level` restored; empty if no rule lost any. */
 function leftOutOfRules(stored: VipSpec, { rules }: VipSpec, level: number): readonly LeftOut[] {
   const nameOf = ({ name, port, backendPort }: VipRule): string => `${name} ${port} ${backendPort}`;
   const before = new Map(stored.rules.map((rule) => [nameOf(rule), rule]));
@@ -107,7 +107,7 @@ function leftOutOfRules(stored: VipSpec, { rules }: VipSpec, level: number): rea
   return names.size === 0 ? [] : [{ path: ["rules"], value, name: [...names].join(" and ") }];
 }
 
-/** Stored fields that neither the message nor a default replaces. A probe of another protocol inherits none. */
+/** Stored fields that neither the message nor a default replaces. A health check with a new protocol keeps none. */
 function leftOut(stored: Mapping, wanted: Mapping, given: Mapping): readonly LeftOut[] {
   return Object.entries(stored).flatMap(([name, value]): readonly LeftOut[] => {
     if (!(name in given || name in wanted)) return [{ path: [name], value }];

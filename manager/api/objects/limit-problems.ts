@@ -15,7 +15,7 @@ import { isPool, isVip } from "../../state/vip-map.js";
 import { ANSWER_RULES_MAX } from "../../state/views/answer-items.js";
 import { healthCheckPortOf, rulesTo, SERVED_MAX, servedPorts } from "../../state/views/health-check-items.js";
 
-/** Objects of a request by `displayName`. They count in the place of the stored ones, as a dry run needs it. */
+/** Objects of a request by `displayName`. They override the stored objects, which a dry run needs. */
 type Wanted = ReadonlyMap<string, ApplyObject>;
 
 function specOf<Kind extends ObjectKind>(
@@ -26,7 +26,7 @@ function specOf<Kind extends ObjectKind>(
   return (wanted.get(displayName(ref))?.object ?? state.object(ref))?.spec as Stored<Kind>["spec"] | undefined;
 }
 
-/** Returns a sentence, or null. O(the rules of a Vip's security groups, or those that lead to a pool). */
+/** Says which part of the object has no effect, or null. O(a Vip's security rules, or the rules that use a pool). */
 export function limitProblem(ref: ObjectRef, state: StateMachine, wanted: Wanted = new Map()): string | null {
   if (ref.kind === "Vip") {
     const spec = specOf({ ...ref, kind: "Vip" }, state, wanted);
@@ -57,7 +57,7 @@ function ofHealthCheck({ probe, members }: BackendPoolSpec, rules: ReturnType<ty
   if (unchecked.length > 0)
     return `the health check of ${listed(unchecked.map(({ dip }) => dip))} never runs, because no rule leads to a single port; set probe.port`;
   if (probe.allPorts !== true) return null;
-  // Members of one family have equally many ports, unless they have one of their own.
+  // The number of ports depends only on a member's family and on whether it sets `port`, so test one of each.
   for (const { dip, port } of new Map(members.map((one) => [`${familyOf(one.dip)} ${one.port > 0}`, one])).values()) {
     const first = servedPorts(rules, familyOf(dip), port, SERVED_MAX + 1)[SERVED_MAX];
     if (first !== undefined)

@@ -23,7 +23,7 @@ export interface ObjectPage {
 
 /**
  * Returns one page. `objects` must be in order of (tenant, name); `page` comes from the caller. Throws INVALID_ARGUMENT
- * for an invalid `page`. `limit` is the maximum number of objects; 0: none.
+ * for an invalid `page`. `limit` is the maximum number of objects; 0: no limit.
  */
 export function objectPage(
   objects: readonly AnyStoredObject[],

@@ -1,4 +1,4 @@
-/** Status of a BackendPool: the health of each member, who serves by the rule of the MUXes, and what is wrong. */
+/** Status of a BackendPool: the health of each member, which members the MUXes use, and the pool's faults. */
 import type { DipId } from "../../../lib/core/brands.js";
 import { listed } from "../../../lib/core/listed.js";
 import type { HealthCheckProtocol } from "../../../lib/core/health-check-protocols.js";
@@ -26,10 +26,10 @@ export interface Member extends ananta.v1.MemberStatus.$Properties {
 }
 type Health = Pick<Member, "health" | "reason" | "drainSecondsLeft" | "verdict">;
 
-/** An agentless member has the first of these that one of its carriers has. A silent carrier knows nothing of it. */
+/** An agentless member gets the best health among its carriers. "silent" is last: it says nothing about the member. */
 const BEST_FIRST: readonly MemberHealth[] = ["up", "pending", "down", "draining", "drained", "silent"];
 
-/** The pool as MUXes use it; null: they do not yet. */
+/** The pool's item in the MUX view; null if MUXes do not have it yet. */
 function itemOf({ ref }: PoolObject, state: StateMachine): MuxPoolItem | null {
   const [item] = state.muxItemsOf(ref);
   return item?.kind === "pool" ? item : null;
@@ -39,7 +39,7 @@ function itemOf({ ref }: PoolObject, state: StateMachine): MuxPoolItem | null {
 export const memberStatus = (pool: PoolObject, state: StateMachine): Member[] =>
   memberRows(pool, state).map(([member]) => member);
 
-/** The same, each with the id of its DIP. */
+/** Like `memberStatus`, with the DIP id of each member. */
 export function memberRows(pool: PoolObject, state: StateMachine): readonly (readonly [Member, DipId | undefined])[] {
   const { spec, poolId } = pool;
   const item = itemOf(pool, state);
@@ -80,7 +80,7 @@ export function memberRows(pool: PoolObject, state: StateMachine): readonly (rea
       record,
     ];
   });
-  // In front of a database, the probe asks who is the primary. The others run, and answer that they are not.
+  // A database's health check passes only on the primary. Members that answer it with a failure are standbys.
   const isForOne =
     spec.allDown !== "failOpen" && !spec.commands && (spec.singleActive !== undefined || spec.tcpOnDown === "reset");
   const hasPrimary = isForOne && rows.filter(([{ health }]) => health === "up").length === 1;
@@ -150,7 +150,7 @@ function healthOf(
   drain: Drain | null,
   state: StateMachine,
 ): Health {
-  const host = state.host(dip.hostId!)!; // the caller has found it
+  const host = state.host(dip.hostId!)!; // the caller has checked that the DIP has a host
   const is = (health: MemberHealth, reason: string): Health => ({ health, reason });
   if (adminState === "down") return is("down", "adminState is down");
   if (weight === 0) return draining("its weight is 0", drain, state.clusterTimeMs);
@@ -181,7 +181,7 @@ function draining(why: string, drain: Drain | null, nowMs: number): Health {
   return { health: "draining", reason: `${why}; ${drainSecondsLeft} s left`, drainSecondsLeft };
 }
 
-/** The cause of each of `members`, which `memberStatus` has returned. */
+/** For each of `members` (from `memberStatus`), the reason why it does not serve; null if it serves without a fault. */
 export const memberCauses = ({ spec }: PoolObject, members: readonly Member[]): readonly (MemberCause | null)[] =>
   members.map((member, at) => memberCause(knownFacts(spec, member, at)));
 
@@ -195,12 +195,12 @@ export function memberFault(pool: PoolObject, members: readonly Member[]): PoolF
 }
 
 export interface PoolFault {
-  /** Word for programs. */
+  /** Machine-readable code, such as "AllDown". */
   readonly reason: string;
   readonly message: string;
 }
 
-/** Null: the pool serves as it is meant to. Draining members and standbys are as they should be. */
+/** Returns the pool's worst fault, or null. Draining members and standbys do not count as down. */
 export function poolFault(pool: PoolObject, members: readonly Member[], state: StateMachine): PoolFault | null {
   const fault = (reason: string, message: string): PoolFault => ({ reason, message });
   const wanted = members.filter(({ health, standby }) => health !== "draining" && health !== "drained" && !standby);
@@ -232,7 +232,7 @@ const CAUSES_OF_SILENCE: Partial<Record<HealthCheckProtocol, string>> = {
   redis: FAILED_LOGIN,
 };
 
-/** End of a sentence on a pool that fails open, with the likely cause; else "". */
+/** Message suffix saying that the pool fails open, with the likely cause; "" if it does not fail open. */
 export function failOpenText(pool: PoolObject, state: StateMachine): string {
   const item = itemOf(pool, state);
   if (item === null || !failsOpen(item)) return "";

@@ -1,6 +1,6 @@
 /**
- * [pure] Fills in `outbound.maxPorts` where a request leaves it out (lib/objects/port-limit.ts). A client of an older
- * build means 1,024 by that, so a Vip that has this limit keeps it.
+ * [pure] Fills in `outbound.maxPorts` where a request leaves it out (lib/objects/port-limit.ts). For an older client
+ * the omitted field means 1,024, so a Vip that has this limit keeps it.
  */
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { PORTS_PER_SPACE } from "../../../lib/core/ports.js";

@@ -104,7 +104,7 @@ export function phaseOf(object: AnyStoredObject, muxSafeIndex: number): "Ready" 
   return !isPending(object) && muxSafeIndex >= object.activeIndex ? "Ready" : "Pending";
 }
 
-/** Why no MUX can announce a Vip that should be announced. It is not in force then. */
+/** Why no MUX can announce a Vip that should be announced, or null. Such a Vip does not count as in force. */
 export const whyUnannounced = (object: AnyStoredObject | null, state: StateMachine): string | null =>
   object !== null && isVip(object) && !object.deleting && object.spec.adminState === "up"
     ? reachOf(object, state).problem
@@ -191,7 +191,7 @@ function vipService(vip: VipObject, state: StateMachine): readonly Condition[] {
   return [{ ...fails("Serving", "FailingOpen", text), status: true }];
 }
 
-/** Condition while a rule waits for SNAT ports. It names their owners and the time since which they are recalled. */
+/** Condition while a rule waits for SNAT ports. It names the ports' owners and when they were recalled. */
 function rulesInForce(vip: VipObject, state: StateMachine): readonly Condition[] {
   if (vip.deleting) return [];
   const { count, first } = state.lentPorts(vip.spec, LISTED_MAX);
@@ -202,7 +202,7 @@ function rulesInForce(vip: VipObject, state: StateMachine): readonly Condition[]
   return [fails("RulesInForce", "PortsLent", more > 0 ? `${shown}; and ${more} more` : shown)];
 }
 
-/** Condition while DIPs wait for ports of the VIP of which others own more than their fair share. It names both. */
+/** Condition while DIPs wait for SNAT ports because other DIPs own more than their fair share. It names both groups. */
 function portsShared(vip: VipObject, state: StateMachine): readonly Condition[] {
   const contests = state.snatContests().filter((contest) => contest.vip === vip.spec.address);
   if (contests.length === 0) return [];

@@ -1,7 +1,7 @@
 /**
  * Checks the addresses of VIPs and AddressPools against the Managers' setting `vipPrefixes`. A VIP is announced to
- * routers, and one with a wrong address would attract traffic of other services. The check runs for each request and
- * reports like all others.
+ * routers, and one with a wrong address would attract traffic of other services. The check runs for each request, and
+ * reports problems in the same format as validation.
  */
 import { addressAt, parseRange } from "../../../lib/core/address-range.js";
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
@@ -10,8 +10,8 @@ import type { StateMachine } from "../../state/state-machine.js";
 import { problemsError, type RequestProblem } from "../../../lib/documents/request-problems.js";
 
 /**
- * Throws INVALID_ARGUMENT. A stored object may keep its addresses. Without prefixes every address is allowed. Chosen
- * addresses are checked too, because a pool may be older than the setting.
+ * Throws INVALID_ARGUMENT. A stored object may keep its addresses. Without prefixes every address is allowed. Addresses
+ * allocated from an AddressPool are checked too, because the pool may be older than the setting.
  */
 export function checkVipPrefixes(
   objects: readonly ApplyObject[],

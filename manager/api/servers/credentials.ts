@@ -30,7 +30,7 @@ export const createCredential: ServerHandlers["createCredential"] = async (parts
   const nowMs = wallMsOf(replica);
   const id = pinOf(keyOfText(publicKey)).slice(0, ID_DIGITS);
   const credential = { id, publicKey, identity, createdBy: actorOf(call), expiresAtMs: nowMs + lifeSeconds * 1_000 };
-  // The CA that has admitted the caller signs, also if a rotation overtakes the change.
+  // Sign before committing, so that the CA that authenticated the caller signs, even if it is rotated meanwhile.
   const signed = {
     authority: ca.certificate,
     certificate: await ca.sign({ ...holder, isCredential: true }, publicKey, lifeSeconds),

@@ -4,10 +4,10 @@
  *
  * (E1) Nothing is written to the log for a caller with neither a registered key nor a valid token.
  * (E2) Certificates are issued only for the proven key, so a replayed renewal gives nothing to another caller.
- * (E3) A replayed join would give the key of the authority. Only Managers see such a request, and they have that key.
- * (E4) The key of the authority leaves only after the audit log has the join, also a repeated one. A renewal
- *      only passes on what a rotation has sealed for the server.
- * (E5) A state from before the present CA gives no certificates: it may list the server that made the rotation needed.
+ * (E3) A replayed join would return the CA's key. Only Managers see join requests, and they have that key already.
+ * (E4) The CA's key is sent only after the audit log has the join, even a repeated one. A renewal returns only the
+ *      copy that a rotation has encrypted for the server.
+ * (E5) No certificates are issued from a state older than the CA: it may list the server that caused the rotation.
  * (E6) The key of a role gets the certificate of that role, and nothing else.
  */
 import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core/address.js";
@@ -101,7 +101,7 @@ export const separateKeys: EnrolmentHandlers["separateKeys"] = async (parts, { p
   return { waitFor: waitFor() };
 };
 
-/** Only the leader knows whether the agents of earlier turns run. The caller then asks another Manager. */
+/** Throws NOT_LEADER on a follower once another server had a restart turn: only the leader knows if its agent runs. */
 function requireLeaderAfterTurns(replica: ReplicaView, asker: string): void {
   const { role, leader } = replica.raft().status();
   const isLater = replica.state.servers
@@ -111,14 +111,14 @@ function requireLeaderAfterTurns(replica: ReplicaView, asker: string): void {
     throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
 }
 
-/** Returns a server that has had its turn, and whose agent has not come back. The same might happen to all others. */
+/** Returns a server whose agent did not return after its restart turn. Further restarts could fail in the same way. */
 const harmedByTurn = (replica: ReplicaView): Server | undefined =>
   replica.state.servers.members().find(({ name, turnAtMs }) => turnAtMs !== undefined && replica.lacksAgent(name));
 
 export const leave: EnrolmentHandlers["leave"] = async (parts, { proof, dryRun }, call) => {
   const { replica } = parts;
   const publicKey = keyOf(parts, proof, "leave");
-  // A Manager that was removed has no newer state, and needs none.
+  // Skip the read if the server is already leaving or removed: a removed Manager could not complete it.
   if ((replica.state.servers.withKey(publicKey)?.phase ?? "member") === "member") await newestState(parts, call);
   const server = replica.state.servers.withKey(publicKey);
   return server === null ? {} : remove(replica, call, { server, actor: `server/${server.name}`, dryRun });
@@ -147,7 +147,7 @@ function member({ state }: ReplicaView, publicKey: string): Server {
 function wantedServer({ own }: SiteCa, publicKey: string, request: ananta.v1.JoinRequest): Join["server"] {
   const { raftPort, apiPort } = request;
   const address = parseIpAddress(request.address);
-  // Loopback addresses are good for a site that has no others.
+  // Loopback and other unusable addresses are accepted only if this Manager's own address is one too.
   if (address === null || (unusableAddress(address) !== null && unusableAddress(own.address) === null))
     throw new AnantaError("INVALID_ARGUMENT", `address: "${request.address.slice(0, 64)}" is no address of a server`);
   if (raftPort === apiPort || [raftPort, apiPort].some((port) => port < 1 || port > 65_535))

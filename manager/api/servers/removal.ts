@@ -13,7 +13,7 @@ import { askReplica } from "../other-replicas.js";
 import { commitChange, serverMessage } from "./server-state.js";
 
 const POLL_MS = 50;
-/** Time in ms that one call waits for the replica to go. The caller then asks again, perhaps another replica. */
+/** Time in ms that a call waits for the replica's removal. The caller then retries, perhaps at another replica. */
 const WAIT_MS = 1_500;
 
 interface Removal {
@@ -43,7 +43,7 @@ export async function remove(
   return { server: before, voters: presentVoters() };
 }
 
-/** Only the leader knows which replicas work, so another replica asks it for a dry run. */
+/** Returns the voters after the removal. Only the leader knows which replicas work, so followers send it a dry run. */
 async function votersWithout(
   replica: ReplicaView,
   call: CallContext,

@@ -8,7 +8,7 @@ import { caOf, commitChange, newestState, wallMsOf } from "./server-state.js";
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64");
 const bytesOf = (text: string): Uint8Array => Buffer.from(text, "base64");
 
-/** Resolves with `AuthorityStatus` of servers.proto, when this Manager has the CA of its state. */
+/** Resolves with `AuthorityStatus` of servers.proto, once this Manager uses the CA that its state names. */
 export async function caStatus(parts: Parts) {
   await parts.keyWatch?.follow();
   const { servers } = parts.replica.state;
@@ -45,7 +45,7 @@ export const rotateAuthority: ServerHandlers["rotateAuthority"] = async (parts, 
       "FAILED_PRECONDITION",
       "a new CA would lock this program out; run this on a server with the role manager",
     );
-  // A routine rotation by somebody else does not do after a theft.
+  // If the key was stolen, a concurrent routine rotation is not enough: the old CA would vouch for the new one.
   const isDone = (pin: string): boolean =>
     pin !== request.pin && (!request.stolen || (replica.state.servers.rotation?.successors.length ?? 0) === 0);
   while (!isDone((await caStatus(parts)).pin)) {
@@ -59,7 +59,7 @@ export const rotateAuthority: ServerHandlers["rotateAuthority"] = async (parts, 
       next: { ...next, atMs: wallMsOf(replica) },
       successor,
     });
-    if (!managers.some(({ publicKey }) => publicKey === ca.own.publicKey)) break; // it will never have that CA
+    if (!managers.some(({ publicKey }) => publicKey === ca.own.publicKey)) break; // this Manager does not get the key
   }
   return { authority: await caStatus(parts) };
 };

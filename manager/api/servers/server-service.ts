@@ -14,7 +14,7 @@ import { caOf, commitChange, makerOf, newestState, serverMessage, wallMsOf } fro
 
 const TOKEN_SECONDS_MAX = 365 * 86_400;
 
-/** A replica does not start without them. */
+/** This replica's addresses in its configuration. They exist, because a replica does not start without them. */
 const ownAddresses = ({ config }: ReplicaView) => config.replicas.find(({ nodeId }) => nodeId === config.nodeId)!;
 
 const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(":") + 1));
@@ -53,9 +53,7 @@ export const removeServer: ServerHandlers["removeServer"] = async (parts, reques
   return { ...(await remove(replica, call, { server, actor: actorOf(call), dryRun, passedOn, ownToken })), ...tokens };
 };
 
-/**
- * Sorts the tokens with which a removed server could return. Revoked ones count, so that a retry has the same answer.
- */
+/** Lists the tokens with which a removed server could rejoin. Revoked ones count, so a retry gets the same answer. */
 function tokensKnownTo(server: Server, replica: ReplicaView, keepsOwn: boolean) {
   const nowMs = wallMsOf(replica);
   const [revokedTokens, keptTokens]: [string[], string[]] = [[], []];

@@ -13,7 +13,7 @@ import { budget, throwIfRefused } from "../commit.js";
 import type { Parts } from "../parts.js";
 import { readPoint } from "../read-state.js";
 
-/** Time limit in ms for a read. It ends before a client asks the next replica, so that the client has the reason. */
+/** Time limit in ms for a read. It is shorter than the client's timeout, so that the client gets the reason. */
 const READ_MS = 1_500;
 /** Time in ms without a majority after which waiting for an election is pointless. */
 const NO_MAJORITY_MS = 5_000;
@@ -24,7 +24,7 @@ export function caOf({ ca }: Parts): SiteCa {
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
 
-/** Returns the text of the key. Throws UNAUTHENTICATED for a wrong proof. */
+/** Verifies the proof, and returns its public key as text. Throws UNAUTHENTICATED for an invalid proof. */
 export function keyOf(parts: Parts, proof: ananta.v1.KeyProof | null | undefined, purpose: ProofPurpose): string {
   const { pin } = caOf(parts);
   const publicKey = proof ? provenKey(proof, purpose, pin) : null;

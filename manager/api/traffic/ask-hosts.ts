@@ -19,12 +19,12 @@ type Answer = readonly [HostId, ananta.v1.CountedTraffic | null];
 
 const ASK = callsOf(ananta.v1.ReplicaService, ananta.v1).askTraffic;
 
-/** Times in ms beyond the window in which a host, and another replica, must answer. */
+/** Deadlines in ms for a host and for another replica, counted from the end of the measurement window. */
 const HOST_MS = 1_000;
 const REPLICA_MS = 1_500;
 /** Number of hosts in one request to another replica. Their answers share one message. */
 const HOSTS_PER_REQUEST = 128;
-/** Bytes for the items of that message, and the most that one client takes. */
+/** Bytes available for the items of that message, and the maximum encoded size of one client's item. */
 const ITEMS_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536;
 const CLIENT_BYTES_MAX = 145;
 
@@ -65,7 +65,7 @@ async function answersOf(parts: Asking, hosts: readonly Host[], query: Query): P
   return new Map((await Promise.all(asked)).flatMap((answers) => [...answers]));
 }
 
-/** A host whose stream leaves this replica during the window, as for the leader, is asked again through the others. */
+/** A host that moves its stream to another replica during the window, as after an election, is asked again there. */
 export async function askHosts(parts: Asking, hosts: readonly Host[], query: Query): Promise<HostReadings> {
   const wasHere = parts.agentStreams.connectedHosts();
   const answers = await answersOf(parts, hosts, query);

@@ -29,7 +29,7 @@ type WireRow = ananta.v1.TrafficRow.$Properties;
 const LIMIT_DEFAULT = 100;
 /** Three lists of this length fit into a message. */
 const LIMIT_MAX = 5_000;
-/** Maximum number of questions at a time, and the part of them that may be for one tenant. */
+/** Maximum numbers of concurrent traffic queries: in total, and for one tenant. */
 const READS_MAX = 32;
 const TENANT_READS_MAX = 12;
 const RETRY_AFTER_MS = 500;
@@ -58,7 +58,7 @@ export async function getTraffic(parts: Parts, request: Request): Promise<Respon
 class Row {
   readonly service: Service;
   readonly total = noCounts();
-  /** Rates. */
+  /** Rates per second in the measurement window. */
   readonly recent = noCounts();
   open = 0;
   sinceMs = 0;
@@ -88,7 +88,7 @@ class Report {
   readonly #request: Request;
   readonly #limit: number;
   readonly #missing: ReadonlySet<string>;
-  /** Start of the counters by name of the host. */
+  /** Time in ms at which each host began to count, by host name. */
   readonly #sinceMs: ReadonlyMap<string, number>;
 
   constructor(state: StateMachine, scope: TrafficScope, readings: HostReadings, request: Request) {
@@ -128,7 +128,7 @@ class Report {
       for (const flows of traffic[list]) {
         const service = this.#scope.services.get(serviceKey(flows.vipId, flows.outbound));
         if (service === undefined) continue; // the VIP was deleted, or was not asked for
-        const rows = sums.get(service)!; // all services have one
+        const rows = sums.get(service)!; // `sums` has every service
         const row = rows.get(keyOf(flows)) ?? new Row(service);
         rows.set(keyOf(flows), row);
         row.add(flows, traffic.sinceMs);
@@ -150,7 +150,7 @@ class Report {
         if (row.member !== null) found.push(row);
       }
       for (const [dipId, member] of service.members.byId) {
-        if (withoutTraffic > this.#limit) break; // they come last
+        if (withoutTraffic > this.#limit) break; // members without traffic sort last, so more would be cut off
         if (rows.has(dipId)) continue;
         withoutTraffic++;
         found.push(Object.assign(new Row(service), { member }));

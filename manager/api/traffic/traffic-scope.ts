@@ -11,7 +11,7 @@ import type { StateMachine } from "../../state/state-machine.js";
 import { isVip } from "../../state/vip-map.js";
 import { memberCauses, memberRows } from "../objects/pool-status.js";
 
-/** Names; empty: all. */
+/** Filters by name. An empty string matches all. */
 export interface TrafficSelection {
   readonly tenant: string;
   readonly vip: string;
@@ -20,9 +20,9 @@ export interface TrafficSelection {
 
 export interface Member {
   readonly dip: string;
-  /** Present if it may share its address with another member. */
+  /** Present if the member may share its address with another member. */
   readonly port?: number;
-  /** As in `MemberStatus`. "left": it is in no pool of the VIP, and still has flows. */
+  /** Fields as in `MemberStatus`. Health "left": the backend is in no pool of the VIP, and still has flows. */
   readonly host: string;
   readonly health: MemberHealth | "left";
   readonly reason: string;
@@ -35,11 +35,11 @@ export interface Member {
 export interface Members {
   readonly byId: ReadonlyMap<DipId, Member>;
   readonly countByHealth: Readonly<Record<string, number>>;
-  /** Numbers of those that do not serve. A backend in several pools counts once for each of its causes. */
+  /** Numbers of members that do not serve, by cause. A backend in several pools counts once for each of its causes. */
   readonly countByCause: Readonly<Record<string, number>>;
-  /** Number of those that are "down" only because another member is the primary. */
+  /** Number of members that are "down" only because another member is the primary. */
   readonly standbys: number;
-  /** Number of the others that fail a health check. */
+  /** Number of members, except standbys, that fail a health check. */
   readonly failing: number;
   readonly hosts: ReadonlySet<string>;
 }
@@ -49,7 +49,7 @@ export interface Service {
   readonly vip: VipObject;
   readonly isOutbound: boolean;
   readonly members: Members;
-  /** False: the VIP has no such rules, but former ones may have left flows. */
+  /** False if the VIP has no rules for this direction. Flows of deleted rules may still exist. */
   readonly isConfigured: boolean;
 }
 
@@ -65,7 +65,7 @@ export interface TrafficScope {
 
 export const serviceKey = (vipId: number, isOutbound: boolean): number => 2 * vipId + (isOutbound ? 1 : 0);
 
-/** The DIP under which the flows of this one are shown. */
+/** DIP under which a DIP's flows are shown: the agentless member for a carrier DIP, otherwise the DIP itself. */
 export const countedAs = (state: StateMachine, dipId: number): DipId =>
   state.dip(dipId as DipId)?.member?.dipId ?? (dipId as DipId);
 
@@ -75,7 +75,7 @@ export const countingHosts = (state: StateMachine, dipId: DipId): readonly strin
 const withCarriers = (state: StateMachine, dipId: DipId): readonly DipId[] =>
   state.withPortDips([dipId]).filter((id) => countedAs(state, id) === dipId);
 
-/** Takes one step for each VIP. Throws NOT_FOUND for an unknown VIP or pool. */
+/** Computes the scope, and yields after each VIP. Throws NOT_FOUND for an unknown VIP or pool. */
 export function* findingScope(state: StateMachine, selection: TrafficSelection): Generator<void, TrafficScope> {
   const tenant = selection.tenant || (selection.vip || selection.pool ? DEFAULT_TENANT : null);
   const named = <Kind extends "Vip" | "BackendPool">(kind: Kind, name: string): Stored<Kind> => {
@@ -115,7 +115,7 @@ export function* findingScope(state: StateMachine, selection: TrafficSelection):
   };
 }
 
-/** @public The same without pauses, as release 0.3.0 exports it. */
+/** @public Runs `findingScope` to completion. Kept because release 0.3.0 exports it. */
 export function trafficScope(state: StateMachine, selection: TrafficSelection): TrafficScope {
   const steps = findingScope(state, selection);
   for (let step = steps.next(); ; step = steps.next()) if (step.done === true) return step.value;
@@ -126,7 +126,7 @@ function poolsOf({ spec }: VipObject, isOutbound: boolean): readonly string[] {
   return [...new Set([...spec.rules, ...spec.inboundNat].map(({ pool }) => pool))];
 }
 
-/** The flows of rules belong to members. Outbound ones, and those of inbound NAT to `ofNat`, belong to backends. */
+/** Flows of rules are counted by member. Outbound flows, and inbound NAT to the pools `ofNat`, count by backend. */
 function membersOf(
   state: StateMachine,
   tenant: string,

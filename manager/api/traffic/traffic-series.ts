@@ -16,7 +16,7 @@ import { memberName } from "../../../lib/objects/member-names.js";
 /** Maximum numbers of label sets. Each has about ten series. */
 export const VIP_SERIES_MAX = 1_000;
 export const MEMBER_SERIES_MAX = 2_000;
-/** Time in ms for which a reading serves further scrapes. */
+/** Time in ms for which a reading is cached for further scrapes. */
 const FRESH_MS = 1_000;
 
 export interface VipFacts {
@@ -114,7 +114,7 @@ export class TrafficSeries {
         });
       const last = this.#last.get(host.hostId);
       this.#last.set(host.hostId, { sinceMs: traffic.sinceMs, totals });
-      // The first reading of a host only marks the beginning. A new agent has begun at 0.
+      // The first reading of a host is only the baseline. After an agent restarts, its counters begin at 0.
       const before = last === undefined ? totals : last.sinceMs === traffic.sinceMs ? last.totals : undefined;
       for (const [service, members] of totals)
         for (const [dipId, { open, counts }] of members) {
