@@ -1,4 +1,4 @@
-/** How to reach the Managers: flag, else environment, else a credential or the joined server, else default. */
+/** Connection settings for the Managers. Precedence: flag, environment, credential or joined server, default. */
 import { type Command, Option } from "commander";
 import { isEndpoint } from "../lib/client/endpoints.js";
 import { given as onlyGiven } from "../lib/core/present.js";
@@ -48,7 +48,7 @@ export function addConnectionOptions(program: Command): Command {
 
 /** Throws `UsageError` for an unknown mode. */
 export function tlsSettingsOf(options: ConnectionOptions, variables: Variables, joinedServer?: Joined): TlsSettings {
-  // A flag wins over all variables.
+  // `--credential` overrides all TLS environment variables.
   const inherited = options.credential === undefined ? variables : {};
   const value = (key: keyof ClientTlsSettings): string | undefined =>
     options[key] ?? (inherited[environmentName(key)] || undefined);

@@ -21,7 +21,6 @@ interface ActionOptions {
   readonly isChange?: boolean;
 }
 
-/** Carries out a command. */
 type Run<Arguments extends unknown[]> = (context: Context, ...given: Arguments) => Promise<ExitCode>;
 
 export class Context {
@@ -82,7 +81,7 @@ export class Context {
       const tls = tlsSettingsOf(command.optsWithGlobals<ConnectionOptions>(), this.shell.variables);
       if (tls.tls !== "off") this.#secured = this.shell.secured(tls);
     } catch {
-      return; // `client` reports it, if the command needs one
+      return; // `client()` reports the error, if the command needs a client
     }
     if (this.#secured?.tenant) command.setOptionValueWithSource("tenant", this.#secured.tenant, "default");
   }
@@ -148,7 +147,7 @@ export class Context {
     }
     const exitCode = exitCodeOf(caught, this.#isChange);
     const unknown = exitCode === EXIT.outcomeUnknown ? "outcome unknown: " : "";
-    const hasNoReplica = caught.facts["noReplica"] === true && this.#client !== null; // `join` has its own address
+    const hasNoReplica = caught.facts["noReplica"] === true && this.#client !== null; // `join` ignores --endpoints
     const hint = hasNoReplica ? " (--endpoints or ANANTA_ENDPOINTS name others)" : "";
     this.notify(`${label} ${unknown}${caught.message}${hint} (${caught.code})`);
     if (hasNoReplica && !this.#hasEndpoints)

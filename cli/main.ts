@@ -22,7 +22,7 @@ const EXIT_INTERRUPTED = 130;
 /** Time in ms for a command to end by itself after Ctrl-C, and to remove unfinished files. Then the process exits. */
 const INTERRUPT_GRACE_MS = 200;
 
-/** Maximum length of a file. A site with all the objects that it may have takes less. */
+/** Maximum size of an input file. The manifests of the largest allowed site are smaller. */
 const FILE_MEGABYTES_MAX = 32;
 
 const files: Files = {
@@ -43,7 +43,7 @@ const files: Files = {
     for (let folder = dirname(path); folder !== dirname(folder); folder = dirname(folder)) {
       const isRemoved = await rmdir(folder).then(
         () => true,
-        () => false, // it has other files
+        () => false, // the folder is not empty
       );
       if (!isRemoved) break;
     }
@@ -66,8 +66,8 @@ const interrupt = new AbortController();
 let outputFailure: Error | null = null;
 
 /**
- * A command continues without its output, so that its exit code reports its result. A watch has nothing else to do and
- * ends.
+ * Wraps stdout or stderr. After a write error a command continues, so that its exit code still reports its result. Only
+ * watches end.
  */
 function terminal(stream: NodeJS.WriteStream): Terminal {
   stream.on("error", (error: NodeJS.ErrnoException) => {
@@ -92,7 +92,7 @@ function terminal(stream: NodeJS.WriteStream): Terminal {
 const written = (stream: NodeJS.WriteStream): Promise<void> =>
   new Promise((resolve) => {
     if (stream.writable) stream.write("", () => resolve());
-    else setImmediate(resolve); // after the event "error" of a write that has just failed
+    else setImmediate(resolve); // lets the "error" event of a failed write fire first
   });
 
 process.once("SIGINT", () => {

@@ -39,7 +39,7 @@ export type LoadCommands = (name: string) => Promise<readonly CreateCommand[]>;
  */
 export async function runCli(words: readonly string[], shell: Shell, load: LoadCommands): Promise<number> {
   const run: RunCli = (others, itsShell) => runCli(others, itsShell, load);
-  if (words[0] === "--version") return run(["version", "--client"], shell); // as most programs have it
+  if (words[0] === "--version") return run(["version", "--client"], shell); // the conventional flag
   const context = new Context(shell, async (others) => {
     let output = "";
     const collector = { write: (text: string) => void (output += text), isTty: false };

@@ -26,8 +26,8 @@ export interface GetOptions extends ReadOptions {
 }
 
 /**
- * Warns about given options that have no effect. Only for options that the first release accepted: others are refused.
- * `reasons` are by name of the option, such as "allTenants".
+ * Warns about options that were given but have no effect. Only for combinations that the first release accepted; others
+ * are refused. `reasons` is keyed by option name, such as "allTenants".
  */
 export function warnIgnored(context: Context, command: Command, reasons: Readonly<Record<string, string>>): void {
   for (const option of command.options) {
@@ -75,7 +75,7 @@ export async function surveyedView(context: Context, command: Command): Promise<
   return clusterView(surveys, client.clock.wallMs());
 }
 
-/** True if all tenants are listed without an option: each Tenant object belongs to the tenant that it names. */
+/** True for Tenant objects without `--tenant`: each belongs to itself, so the listing must span all tenants. */
 export const listsAllTenants = (command: Command, kind: string): boolean =>
   kind === "Tenant" && command.getOptionValueSource("tenant") === "default";
 

@@ -1,4 +1,4 @@
-/** Reads the packets of a capture from all MUXes and hosts, in the order of their times. */
+/** Reads the packets of a capture from all MUXes and hosts, merged by timestamp. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -22,7 +22,7 @@ class PlaceReader {
   #packets: readonly ananta.v1.CapturedPacket[] = [];
   #at = 0;
   #next = 0;
-  /** Number of packets when reading began. Those of a running capture become more meanwhile. */
+  /** Number of packets when reading began. Packets that a running capture adds later are not read. */
   #end = Infinity;
 
   constructor(client: Client, capture: string, place: CapturingPlace) {
@@ -35,7 +35,7 @@ class PlaceReader {
     return this.#packets[this.#at] ?? null;
   }
 
-  /** Goes to the next packet. Call it before the first one, too. */
+  /** Advances `head` to the next packet. Must be called once before `head` is first read. */
   async advance(): Promise<void> {
     this.#at++;
     while (this.#at >= this.#packets.length && this.#next < this.#end) {
@@ -51,8 +51,8 @@ class PlaceReader {
 }
 
 /**
- * A MUX or host that fails, such as after a restart, ends with the packets that it has sent. `failed` is told why.
- * Other places continue.
+ * Yields the packets of all `places` by timestamp. If a read from a MUX or host fails, such as after its restart,
+ * `failed` is called with the error and its remaining packets are skipped. The other MUXes and hosts are still read.
  */
 export async function* capturedPackets(
   client: Client,

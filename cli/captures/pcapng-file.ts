@@ -1,6 +1,6 @@
 /**
- * Converts captured packets into a pcapng file. Each place on the way of a packet is an interface, such as "host-1
- * to-machine", and the comment of a packet says the same in words.
+ * Converts captured packets into a pcapng file. Each capture point of a MUX or host becomes a pcapng interface, such as
+ * "host-1 to-machine". Each packet's pcapng comment describes its capture point.
  */
 import { joined } from "../../lib/core/bytes.js";
 import { pcapngInterface, pcapngPacket, pcapngSection } from "../../lib/packet/pcapng.js";
@@ -9,7 +9,7 @@ import type { CapturedPacket } from "./captured-packets.js";
 
 const Point = ananta.v1.CapturePoint;
 
-/** Name of the interface and comment, by the place where a packet was seen. */
+/** Interface name and packet comment in the pcapng file, by capture point. */
 const POINTS: Readonly<Record<number, readonly [string, string]>> = {
   [Point.CAPTURE_POINT_MUX_RECEIVED]: ["received", "as the router sent it"],
   [Point.CAPTURE_POINT_MUX_SENT]: ["sent", "encapsulated for the host"],
@@ -19,7 +19,7 @@ const POINTS: Readonly<Record<number, readonly [string, string]>> = {
   [Point.CAPTURE_POINT_HOST_SENT]: ["sent", "to the network, after translation"],
 };
 
-/** Blocks are joined up to this size, since each part is one write to disk. */
+/** Blocks are joined into chunks of about this size, because each chunk is one write to disk. */
 const PART_BYTES = 262_144;
 
 export async function* pcapngFile(packets: AsyncIterable<CapturedPacket>): AsyncIterable<Uint8Array> {

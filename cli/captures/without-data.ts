@@ -1,4 +1,4 @@
-/** [pure] Cuts captured packets behind their headers: the data may have passwords of users. */
+/** [pure] Strips the payload from captured packets, because it may contain users' passwords. */
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import {
   createPacketHeader,
@@ -17,7 +17,7 @@ import { innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
 /** Length of the headers of UDP and ICMP. */
 const SHORT_HEADER_BYTES = 8;
 
-/** `packet` is an IP packet, or the beginning of one. Headers in a tunnel are kept, too. */
+/** Returns the headers of an IP packet, which may be truncated. Inner headers of a tunnel are kept too. */
 export function withoutData(packet: Uint8Array): Uint8Array {
   return packet.subarray(0, headersEnd(new DataView(packet.buffer, packet.byteOffset, packet.byteLength), 0));
 }

@@ -103,7 +103,7 @@ async function applyFiles(context: Context, command: Command, files: CheckedFile
   return reportNotInForce(context, left, index, client.timeoutMs);
 }
 
-/** Prints the addresses of the Vips that state none. */
+/** Prints the address that the Managers assigned to each Vip whose spec has none. */
 function printChosenAddresses(
   output: ChangeOutput,
   objects: readonly ApplyObject[],
@@ -117,7 +117,7 @@ function printChosenAddresses(
     });
 }
 
-/** Names the option that helps with a request that is too long. */
+/** Adds a hint at `--in-steps` to the error for a request that is too large. */
 function withAdvice(caught: unknown): AnantaError {
   const error = AnantaError.from(caught);
   if (error.facts["byteCount"] === undefined) return error;

@@ -1,4 +1,4 @@
-/** `ananta ca` shows and rotates the CA of a site that `ananta init` has founded. */
+/** `ananta ca` shows and rotates the CA of a site that `ananta init` has created. */
 import { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
@@ -71,7 +71,7 @@ async function rotate(context: Context, options: RotateOptions, command: Command
   return report(context, await untilFollowed(context, client, waitMs));
 }
 
-/** Only watches: the Managers complete the rotation also without this command. */
+/** Polls until all servers have the new CA. The Managers complete the rotation even if this command exits. */
 async function untilFollowed(context: Context, client: Client, waitMs: number): Promise<SiteKeys> {
   const { clock } = context.shell.env;
   const untilMs = clock.nowMs() + waitMs;

@@ -22,11 +22,11 @@ import { vipAddressOf } from "../objects/vip-address.js";
 
 type Place = ananta.v1.CapturePlace;
 
-/** Default length of a capture, and of one that waits for an event. */
+/** Default durations: FOR of a normal capture, RING of one with `--trigger`. */
 const FOR = "5m";
 const RING = "24h";
 const BYTES = { min: 64, max: 65_535 };
-/** Maximum number of silent MUXes and hosts that are named. */
+/** Maximum number of unresponsive MUXes and hosts that a warning lists. */
 const SILENT_NAMED = 5;
 
 export function captureCommand(context: Context): Command {
@@ -135,13 +135,13 @@ async function stop(context: Context, given: string | undefined, command: Comman
 
 function onlyRunning(captures: readonly Listed[]): string {
   const running = captures.filter(({ isRunning }) => isRunning).map(({ name }) => name);
-  if (running.length === 1) return running[0]!; // it has one item
+  if (running.length === 1) return running[0]!;
   throw new UsageError(
     running.length === 0 ? "no capture is running" : `${running.length} are running; name one of ${running.join(", ")}`,
   );
 }
 
-/** One capture, with the sums of all its places. */
+/** One capture, with its counters summed over all MUXes and hosts that take part. */
 interface Listed {
   readonly name: string;
   readonly about: string;
@@ -149,7 +149,7 @@ interface Listed {
   readonly startedAtMs: number;
   readonly endsAtMs: number;
   readonly isRunning: boolean;
-  /** Reasons why it has ended at its places. */
+  /** Distinct reasons why MUXes and hosts have ended the capture. */
   readonly ended: readonly string[];
   readonly packets: number;
   readonly bytes: number;
@@ -161,7 +161,7 @@ async function readPlaces(client: Client): Promise<readonly Place[]> {
   return (await client.read(operator.listCaptures, {})).response.places;
 }
 
-/** Names MUXes and hosts that did not answer, and says what follows from that. Returns the exit code. */
+/** Warns of MUXes and hosts that did not answer; `result` states the consequence. Returns the exit code. */
 function noteSilent(context: Context, places: readonly Place[], result = "their packets are missing"): ExitCode {
   const silent = places.filter(({ answered }) => !answered).map(nameOf);
   if (silent.length === 0) return EXIT.ok;
@@ -178,7 +178,7 @@ function capturesAt(places: readonly Place[]): readonly Listed[] {
     const own = states.filter(({ state }) => state.name === name);
     const sum = (pick: (state: ananta.v1.CaptureState) => number): number =>
       own.reduce((total, { state }) => total + pick(state), 0);
-    const { about, filter } = own[0]!.state; // a name comes from a state
+    const { about, filter } = own[0]!.state; // `own` is not empty
     return {
       name,
       about,
@@ -250,7 +250,7 @@ async function get(context: Context, file: string, name: string | undefined, com
       if (packets++ % 1_000 === 0) context.progress.show(`${packets} packets`);
       yield packet;
     }
-    if (failures.length === capturing.length && packets === 0) throw failures[0]!.error; // without a file
+    if (failures.length === capturing.length && packets === 0) throw failures[0]!.error; // no file is written
   }
   const { env, interrupted } = context.shell;
   const bytes = await writeNewFile(env.disk, file, untilInterrupted(pcapngFile(counted()), interrupted));

@@ -35,7 +35,7 @@ async function readCopy({ shell: { env } }: Context, settingsFile: string): Prom
   const settings = readSettings(managerSettings, { argv: ["--config", settingsFile], env: {} });
   const { dataFolder, nodeId, replicas } = settings;
   const address = replicas.find((one) => one.nodeId === nodeId)?.raftAddress;
-  // A copy that is made between two writes would look damaged.
+  // A copy of the folder of a running replica could look corrupt.
   if (address !== undefined && (await env.network.probe(address, PROBE_MS)) === "listening")
     throw new AnantaError(
       "FAILED_PRECONDITION",

@@ -43,7 +43,7 @@ async function serve(context: Context, command: Command, run: RunCommand) {
       isFormCommand(path)
         ? runForm(path, body, formShell, run)
         : Object.hasOwn(answers, path)
-          ? answers[path]!(body) // it is an own property
+          ? answers[path]!(body) // checked by hasOwn
           : Promise.resolve(undefined),
   });
   const used = await server.start();

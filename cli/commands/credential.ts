@@ -1,4 +1,4 @@
-/** `ananta credential` makes, lists and revokes the files with which people and programs reach the site. */
+/** `ananta credential` creates, lists and revokes the files with which users and programs authenticate. */
 import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -52,7 +52,7 @@ async function create(context: Context, identity: string, options: CreateOptions
   const proof = proofOf(key, "credential", (await siteKeys(client)).authority.pin);
   const { response } = await client.changeAgain(servers.createCredential, { proof, identity, lifeSeconds });
   const { endpoints, certificate, authority, credential } = response;
-  const { id, expiresAtMs } = credential!; // every answer has it
+  const { id, expiresAtMs } = credential!; // always set in the response
   const text = credentialText({ identity, endpoints, certificate, authority, key });
   if (path === "-") context.print(text);
   else await writePrivate(path, text);
@@ -90,7 +90,7 @@ async function revoke(
 ) {
   const name = given.replace(/^credential\//, "");
   const client = context.client(command);
-  // An older Manager would ignore a field for the dry run, and revoke.
+  // The dry run has its own RPC: an older Manager would ignore a dry-run field, and revoke.
   const { response } = await (dryRun
     ? client.read(servers.checkRevokeCredential, { name })
     : client.changeAgain(servers.revokeCredential, { name }));

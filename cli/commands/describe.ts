@@ -1,4 +1,4 @@
-/** `ananta describe TYPE NAME`: shows all details of one object for people. */
+/** `ananta describe TYPE NAME`: shows all details of one object in readable form. */
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
@@ -81,7 +81,7 @@ async function describeObject(context: Context, { type }: Target, name: string, 
 
 type Describer = (scene: Scene, head: readonly (readonly [string, Cell])[]) => string | Promise<string>;
 
-/** A kind without a row is described by its columns. */
+/** Describers by kind. Other kinds use `describeColumns`. */
 const DESCRIBERS: Readonly<Partial<Record<ObjectKind, Describer>>> = {
   Vip: describeVip,
   BackendPool: describePool,
@@ -394,7 +394,7 @@ function describeRules({ context, object }: Scene, head: readonly (readonly [str
   );
 }
 
-/** Conditions that do not hold, with their reasons. */
+/** Renders the status conditions of the object as a table; "" if it has none. */
 function conditions(context: Context, object: DecodedObject): string {
   const rows = statusOf(object).conditions.map(({ type, status: isMet, reason, message }) => [
     type,

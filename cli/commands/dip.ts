@@ -1,4 +1,4 @@
-/** `ananta dip sockets`: does a backend listen where the rules lead? */
+/** `ananta dip sockets`: checks that a backend listens on the ports that rules forward to. */
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
@@ -36,7 +36,7 @@ interface Row {
   /** Address of the socket, "*" for all; null: nothing listens. */
   readonly address: string | null;
   readonly waiting: number;
-  /** "VIP/RULE" each. */
+  /** Rules that forward to the port, each as "VIP/RULE". */
   readonly rules: readonly string[];
 }
 
@@ -46,7 +46,7 @@ async function sockets(
   { tenant, output }: SocketsOptions,
   command: Command,
 ): Promise<ExitCode> {
-  const dip = parseIpAddress(written) ?? written; // sockets have their addresses in this form
+  const dip = parseIpAddress(written) ?? written; // hosts report addresses in this canonical form
   const { response } = await context.client(command).read(operator.dipSockets, { tenant, dip });
   const { host, sockets: seen, served } = response;
   const hiddenBecause = host === "" ? "no host runs it" : seen ? seen.hiddenBecause : "the host did not answer";
@@ -71,7 +71,7 @@ function rowsOf(
 ): readonly Row[] {
   const rows = new Map<string, Row>();
   for (const { protocol, port, address, waiting } of found) {
-    // A socket at another address, such as loopback, takes no packets of clients.
+    // A socket bound to another address, such as loopback, receives no packets from clients.
     if (address !== "*" && address !== dip) continue;
     const key = `${protocolText(protocol)}/${port}`;
     // A port has several sockets if the service has one for IPv4 and one for IPv6, or one for each of its processes.

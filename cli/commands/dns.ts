@@ -1,4 +1,4 @@
-/** `ananta dns zone`: the names of the site as a master file. */
+/** `ananta dns zone`: prints the site's DNS records as a zone file (master file). */
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import type { Context } from "../context.js";

@@ -1,4 +1,4 @@
-/** `ananta edit TYPE NAME`: changes an object in an editor. Changes of other fields that others make meanwhile stay. */
+/** `ananta edit TYPE NAME`: changes an object in an editor. Concurrent changes to other fields are kept. */
 import { Command } from "commander";
 import { documentFromWire, wireApplyObject } from "../../lib/documents/wire.js";
 import { type ApplyObject, DEFAULT_TENANT, objectKey } from "../../lib/objects/kinds.js";

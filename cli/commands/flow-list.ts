@@ -124,7 +124,7 @@ function rowOf(
     record.dip,
     record.host,
     secondsText(lastMs - record.firstPacketAtMs),
-    // The first column has the time of an open flow's last packet.
+    // The verdict's text would repeat the time of the last packet, which is in the first column.
     verdict.cause === "open" ? "open" : isFine(verdict) ? verdict.text : { text: verdict.text, style: "bad" },
   ];
 }

@@ -19,11 +19,11 @@ import { parsePastTime, timeText } from "../terminal/times.js";
 
 /** Tolerance in ms around `--at`: clocks of applications and hosts may differ. */
 export const AROUND_MS = 2_000;
-/** Times of one record differ by less between two answers of its host. */
+/** Tolerance in ms for matching a flow record across two responses: its timestamps vary slightly. */
 const SAME_RECORD_MS = 10;
-/** Number of other flows that are compared to find a common timer. */
+/** Maximum number of other failed flows that are read to detect a common timeout. */
 const OTHERS = 200;
-/** The host resets both ends for these reasons. */
+/** Causes for which the host itself resets both ends of a connection. */
 const ENDED_BY_HOST: readonly Cause[] = ["operator", "configuration", "timer"];
 
 export function flowWhyCommand(context: Context): Command {
@@ -38,19 +38,19 @@ export function flowWhyCommand(context: Context): Command {
 
 interface Answer {
   readonly flow: Flow;
-  /** Null: no host knows the flow. */
+  /** Null: no host has a record of the flow. */
   readonly record: FlowRecord | null;
-  /** See `Connection`. */
+  /** Records of SYNs that hosts returned to the MUX for redispatch, oldest first. */
   readonly returns: readonly FlowRecord[];
   readonly verdict: Verdict | null;
   readonly timer: CommonTimer | null;
-  /** MUXes that know the flow. */
+  /** MUXes that have forwarded or reset the flow. */
   readonly muxes: readonly MuxRecord[];
-  /** Compares the packets of MUXes and host; null: they cannot be compared. */
+  /** Text that compares the packet counts of MUXes and host; null: they cannot be compared. */
   readonly ledger: string | null;
-  /** Reason for the VIP of an outbound flow, if that has destinations. */
+  /** Why an outbound flow used its VIP, if that VIP has `destinations`, `except` or a `priority`. */
   readonly leftBy?: string | null;
-  /** Other connections with the same ports. */
+  /** Number of older connections with the same five-tuple. */
   readonly others: number;
   /** Hosts that gave no answer, with the reason. */
   readonly silent: readonly string[];
@@ -67,7 +67,7 @@ async function why(context: Context, words: readonly string[], command: Command)
   return answer.verdict !== null && isFine(answer.verdict) ? EXIT.ok : EXIT.unhealthy;
 }
 
-/** Finds the newest record of the flow, or that of a time, and tells what happened to it. */
+/** Finds the newest record of the flow, or the one around `atMs`, and diagnoses it. */
 export async function whyFlow(client: Client, flow: Flow, atMs: number | null): Promise<Answer> {
   const period = atMs === null ? null : { fromMs: Math.max(1, atMs - AROUND_MS), untilMs: atMs + AROUND_MS };
   const { response } = await client.read(operator.findFlows, { flow, ...(period ?? {}) });
@@ -76,9 +76,9 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const index = indexOfNewest(connections.map(({ record }) => record));
   const all = period === null ? connections : connectionsIn((await client.read(operator.findFlows, { flow })).response);
   const { record: found, returns = [] } = completed(connections[index], all) ?? {};
-  // MUXes count the packets of all connections with the same ports, and know the newest one.
+  // A MUX has one entry per five-tuple: it counts all its connections, and describes only the newest.
   const isNewest = (all[0]?.record.firstPacketAtMs ?? 0) <= (found?.firstPacketAtMs ?? 0);
-  // Its destination is the VIP: answers of an inbound flow, and packets of an outbound one, pass no MUX.
+  // Only packets to a VIP pass a MUX: replies of an inbound flow, and packets of an outbound one, do not.
   const { response: path } = await client.read(operator.explainFlow, { flow: found?.flow ?? flow });
   if (found === undefined)
     return {
@@ -127,7 +127,7 @@ function completed(part: Connection | undefined, all: readonly Connection[]): Co
   return all.find(({ record, returns }) => returns.length > 0 && [record, ...returns].some(isSame)) ?? part;
 }
 
-/** An open flow goes on while MUXes are asked: without newer counts of its host, those packets would seem lost. */
+/** Rereads the host's counters after the MUXes': packets forwarded between the reads would appear lost. */
 async function readAgain(client: Client, record: FlowRecord): Promise<FlowRecord> {
   const { response } = await client.read(operator.findFlows, { flow: record.flow, limit: 2 });
   const isSame = (other: FlowRecord): boolean => Math.abs(other.firstPacketAtMs - record.firstPacketAtMs) <= AROUND_MS;
@@ -135,8 +135,8 @@ async function readAgain(client: Client, record: FlowRecord): Promise<FlowRecord
 }
 
 /**
- * Returns the index of the newest connection's record. If the host ends a connection, later segments of it make records
- * of their own, in which the handshake is missing.
+ * Returns the index of the newest connection's record. After the host has ended a connection, its later segments create
+ * records without a handshake, which are skipped.
  */
 function indexOfNewest(records: readonly FlowRecord[]): number {
   const index = records.findIndex(({ openedAtMs, firstPacketAtMs }) => openedAtMs !== firstPacketAtMs);
@@ -147,7 +147,7 @@ function indexOfNewest(records: readonly FlowRecord[]): number {
 function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, nowMs: number): readonly MuxRecord[] {
   return muxes.flatMap(({ mux, packets, countsAll, hasReset, resetMsAgo }) => {
     const atMs = nowMs - resetMsAgo;
-    const isOfThis = hasReset && atMs >= record.firstPacketAtMs - AROUND_MS; // else of an older connection
+    const isOfThis = hasReset && atMs >= record.firstPacketAtMs - AROUND_MS; // else an older connection was reset
     if (!isOfThis && packets === 0) return [];
     const resetAtMs = isOfThis ? atMs : null;
     return [{ name: mux, packets, countsAll, resetAtMs }];
@@ -162,7 +162,7 @@ function resetByMux(muxes: readonly MuxRecord[]): Verdict | null {
   return { cause: "reset", by: "mux", text: `reset by ${mux.name} at ${clockText(mux.resetAtMs)}: ${why}`, afterMs: 0 };
 }
 
-/** Words after the member of an explanation, if the MUXes choose by the load. */
+/** Suffix for the member that `flow explain` predicts: with least connections, MUXes may pick another. */
 export const alternativeText = ({ steps }: ananta.v1.ExplainFlowResponse): string =>
   steps.some(({ what }) => what === "balance") && !steps.some(({ what }) => what === "flow-table")
     ? ", or a member with fewer connections"
@@ -171,7 +171,7 @@ export const alternativeText = ({ steps }: ananta.v1.ExplainFlowResponse): strin
 export const silentHosts = ({ hosts }: ananta.v1.FindFlowsResponse): readonly string[] =>
   hosts.filter(({ answered }) => !answered).map(({ host, reason }) => `${host}: ${reason}`);
 
-/** Flows that failed at the same VIP, or at the same backend if the VIP is gone. */
+/** Returns failed flows of the same VIP, or of the same backend if the VIP no longer exists. */
 async function failedLike(client: Client, { flow, isOutbound, vip, tenant, dip }: FlowRecord): Promise<FlowRecord[]> {
   const where = vip === "" ? { tenant, dip } : { vip: isOutbound ? flow.source : flow.destination };
   const state = ananta.v1.FlowState.FLOW_STATE_ENDED;

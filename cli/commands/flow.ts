@@ -1,6 +1,6 @@
 /**
  * `ananta flow explain` shows which MUX, rule and DIP a flow gets, and why. `ananta flow reset` ends open flows. The
- * others show records of flows.
+ * other subcommands show records of flows.
  */
 import { Command, Option } from "commander";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";

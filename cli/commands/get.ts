@@ -82,7 +82,7 @@ interface Found {
   readonly table: string;
   /** Message for an empty result. */
   readonly none: string;
-  /** Index and age of the data; null: several replicas were asked. */
+  /** Log index and age of the data; null: it was merged from several replicas. */
   readonly read: ReadAt | null;
 }
 
@@ -92,7 +92,7 @@ function show(context: Context, found: readonly Found[], targets: readonly Targe
     const documents = found.flatMap((one) => one.documents);
     const [only] = documents;
     const [first, ...more] = found;
-    // Each type is listed at its own index, so several types have none in common.
+    // Each type is read at its own log index, so a list of several types has no index.
     const read = more.length === 0 ? (first?.read ?? null) : null;
     const isOne = only !== undefined && targets.length === 1 && targets[0]?.name !== null;
     context.print(serialize(isOne ? only : listDocument(documents, read, stale === true), output));

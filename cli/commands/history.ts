@@ -90,7 +90,7 @@ async function history(context: Context, words: readonly string[], options: Hist
 
 interface Found {
   readonly changes: readonly Change[];
-  /** True if there are older ones. */
+  /** True if there are older changes than those read. */
   readonly hasMore: boolean;
   readonly gaps: readonly Gap[];
   readonly read: ReadAt;
@@ -128,7 +128,7 @@ function objectText({ kind, name }: Change): string {
   return `${type}/${name}`;
 }
 
-/** Each change has one row, and its fields below it. */
+/** Renders one row per change, with its changed fields below it. */
 function tableOf(context: Context, changes: readonly Change[]): string {
   const [header = "", ...rows] = createTable(HEADER, context.paint).render(changes.map(rowOf)).split("\n");
   const lines = changes.flatMap((change, at) => [rows[at] ?? "", ...fieldLines(fieldsOf(change), change.moreFields)]);

@@ -1,6 +1,6 @@
 /**
- * `ananta host drain`, `undrain`, `fence` and `remove`: prepares a host for a reboot, puts it back, declares it
- * permanently gone, or removes what is known of it.
+ * `ananta host drain`, `undrain`, `fence` and `remove`: prepare a host for a reboot, return it to service, declare it
+ * dead, or delete it from the Managers' state.
  */
 import { Command } from "commander";
 import type { Context } from "../context.js";

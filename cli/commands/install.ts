@@ -41,11 +41,11 @@ interface InitOptions extends ServerOptions {
   readonly certificateLife?: string;
 }
 
-/** Returns the server and the site that the commands work on. Tests have their own. */
+/** Returns the server and the site that the commands work on. Tests pass in fakes. */
 export type Open = (context: Context) => Promise<{ readonly server: LocalServer; readonly site: SiteAccess }>;
 
 const openThisServer: Open = async (context) => {
-  await loadServerProcess(); // says what is missing, on another system or without koffi
+  await loadServerProcess(); // throws a helpful error if the system is unsupported or koffi is missing
   const { linuxServer } = await import("../install/linux-server.js");
   return { server: linuxServer(), site: siteAccess(context.shell) };
 };

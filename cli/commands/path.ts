@@ -1,4 +1,4 @@
-/** `ananta path show`: how clients get to a service, how far it is, and what crosses regions. */
+/** `ananta path show`: mode, round-trip time and cross-region bytes of each endpoint of a service. */
 import { Command } from "commander";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
@@ -32,7 +32,7 @@ export function pathCommand(context: Context): Command {
 interface PathRow {
   readonly name: string;
   readonly address: string;
-  /** direct: after the handshake, backends of this site talk to each other. proxy: all packets to it pass a MUX. */
+  /** direct: this site's backends bypass the MUXes after the handshake (FastPath). proxy: packets pass a MUX. */
   readonly mode: "direct" | "proxy";
   /** Null: unknown. */
   readonly roundTripMs: number | null;
@@ -94,7 +94,7 @@ function rowOf(object: DecodedObject, view: ClusterView): PathRow {
   };
 }
 
-/** Each host reports to one or two replicas. The largest report is the newest. */
+/** Sums cross-region bytes over hosts. A host reports to one or two replicas; the larger count is newer. */
 function bytesOf(tenant: string, vip: string, { replicas }: ClusterView): number {
   const byHost = new Map<string, number>();
   for (const host of reportedHosts(replicas)) {

@@ -72,7 +72,7 @@ async function plan(context: Context, command: Command) {
     if (snat.length > 0) context.print(`SNAT ports per protocol, after it:\n${indent(snatTable(context, snat))}`);
     context.print(`${countText(changes)}\n`);
   }
-  await check(); // the Managers check last, because they know the rest of the site
+  await check(); // dry run at the Managers, which validate against all other objects
   return detailedExitcode && changes.some(isChange) ? EXIT.wouldChange : EXIT.ok;
 }
 

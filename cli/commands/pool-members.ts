@@ -43,7 +43,7 @@ interface MemberOptions extends AgentlessOptions {
 /** Fields that are left out get their defaults. */
 type Member = Partial<Omit<PoolMember, "port">> & { readonly port?: number };
 
-/** Returns the member as it should be; null: none. `present` is null if the backend is no member. */
+/** Returns the desired member, or null to remove it. `present` is null if the backend is not in the pool. */
 type MemberChange = (present: PoolMember | null, at: Place) => Member | null | Promise<Member>;
 
 export function addMemberCommands(context: Context, pool: Command): void {
@@ -126,7 +126,7 @@ async function changeMember(context: Context, command: Command, change: MemberCh
   const [name = "", word = ""] = command.args;
   const { backend, port } = splitPort(word);
   const pool = { kind: "BackendPool", tenant, name } as const;
-  let place!: Place; // the plan runs at least once
+  let place!: Place; // `update` calls its callback at least once
   const done = await update(context, command, async (reader) => {
     const stored = await reader.get(pool);
     const spec = poolSpecIn(stored);
@@ -134,10 +134,10 @@ async function changeMember(context: Context, command: Command, change: MemberCh
     const near = old.map((one) => one.dip);
     const withoutHost = stored.status.members.filter(({ health }) => health === "no-host").map((one) => one.dip);
     const [dip] = await backendsOf(context.client(command), [backend], { tenant, near, withoutHost });
-    place = { pool, dip: dip!, ...given({ port }), shown: asTyped(word, dip!) }; // one for each word
+    place = { pool, dip: dip!, ...given({ port }), shown: asTyped(word, dip!) }; // `backendsOf` returns one DIP
     const present = old.filter((one) => isAt(place, one));
     if (present.length > 0 && present.length === near.filter((one) => one === dip).length)
-      place = { pool, dip: place.dip, shown: place.shown }; // the Managers name such a member by its address alone
+      place = { pool, dip: place.dip, shown: place.shown }; // all members with this DIP are meant: drop the port
     const wanted = new Map<PoolMember | null, Member | null>();
     for (const one of present.length > 0 ? present : [null])
       wanted.set(one, await change(one, present.length > 1 && one !== null ? { ...place, port: one.port } : place));
@@ -154,7 +154,7 @@ async function changeMember(context: Context, command: Command, change: MemberCh
   return { exitCode: await finish(context, command, done), place };
 }
 
-/** The write depends on the generation, so two operators cannot each take out one of the last two members. */
+/** Refuses to take out the last member that is up. No race: the write is conditional on the generation. */
 function checkOthersAreUp({ status }: Stored, place: Place): void {
   const { pool, shown } = place;
   const up = status.members.filter(({ health }) => health === "up");
@@ -165,14 +165,14 @@ function checkOthersAreUp({ status }: Stored, place: Place): void {
 
 /** Reads the weight before the drain from the history of changes. */
 async function formerWeight(context: Context, client: Client, { pool, dip, port, shown }: Place): Promise<number> {
-  // The history names a member with its port only while another one has its address.
+  // The history includes a member's port in its name only while another member has the same address.
   const paths = [memberName({ dip, port }), dip].map((name) => `spec.members[${name}]`);
   let page = "";
   search: do {
     const { response } = await client.read(operator.history, { ...pool, page });
     for (const { action, fields } of response.changes) {
       const field = fields.find(({ path }) => paths.includes(path.replace(/\.weight$/, "")));
-      if (action === "created" || paths.includes(field?.path ?? "")) break search; // it came with weight 0
+      if (action === "created" || paths.includes(field?.path ?? "")) break search; // added with weight 0
       if (field !== undefined) return Number(field.after) || Number(field.before);
     }
     page = response.nextPage;

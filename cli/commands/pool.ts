@@ -20,7 +20,7 @@ import { switchCommand } from "./pool-switch.js";
 
 export function poolCommand(context: Context): Command {
   const pool = new Command("pool").description("backend pools: the health of members, and changes of one");
-  pool.configureHelp({ subcommandTerm: (command) => command.name() }); // arguments leave no room for the text
+  pool.configureHelp({ subcommandTerm: (command) => command.name() }); // arguments would crowd out the descriptions
   pool
     .command("health")
     .description("the state of each member with its reason; exits 3 unless all are up, standby or draining")
@@ -67,7 +67,7 @@ async function health(context: Context, names: readonly string[], options: ReadO
       memberName(member),
       member.host,
       stateCell(member.standby ? "standby" : member.health),
-      notes[at] || (ofAll ? "" : " "), // an empty cell reads "<none>", which only a column before another one needs
+      notes[at] || (ofAll ? "" : " "), // " " avoids "<none>" in the last column
       ...(ofAll ? [member.tenant] : []),
     ]);
     context.print(createTable(header, context.paint).render(rows));
@@ -87,15 +87,15 @@ interface MemberRow {
   readonly host: string;
   readonly health: string;
   readonly reason: string;
-  /** True if it gets new connections. Absent: the Managers are of an older build. */
+  /** True if the member gets new connections. Absent: the Managers are too old to report it. */
   readonly serving?: boolean;
   /** Present for the active member of a pool with `singleActive`. */
   readonly activeEpoch?: number;
-  /** Present if it fails its probe because another member is the primary. */
+  /** Present if the member fails its health check because another member is the primary. */
   readonly standby?: true;
-  /** Latest run of one of the pool's commands for it. */
+  /** Latest run of the pool's promote or demote command for this member. */
   readonly lastRun?: ananta.v1.CommandRun.$Properties;
-  /** Present if it is agentless, and no agent runs it. */
+  /** Hosts that do full NAT for the member. Present only if it is agentless and no agent runs it. */
   readonly carriers?: readonly ananta.v1.CarrierStatus.$Properties[];
 }
 

@@ -34,7 +34,7 @@ export function reachCommand(context: Context): Command {
 interface Answer {
   readonly vip: string;
   readonly address: string;
-  /** Null: its clients can connect. */
+  /** Why clients of the network cannot connect to the VIP; null: they can. */
   readonly reason: string | null;
 }
 

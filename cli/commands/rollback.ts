@@ -33,10 +33,10 @@ async function rollback(context: Context, words: readonly string[], options: Rol
   const base = await readStored(client, ref);
   const generation = Number(options.to ?? (base.expectedGeneration ?? 1) - 1);
   const { response } = await client.read(operator.getGeneration, { ref: { ...ref, generation } });
-  const earlier: ApplyObject = storedOf(response.object!); // the answer has one
+  const earlier: ApplyObject = storedOf(response.object!); // always set in the response
   const done = await update(context, command, async (reader) => {
     const current = await reader.get(ref);
-    // A rollback writes all fields, so it would undo any other change, unless that was the same rollback.
+    // A rollback writes all fields, so it would undo a concurrent change, unless that is the same rollback.
     const { fields } = objectChange(base, current);
     if (fields.length > 0 && objectChange(earlier, current).change !== "unchanged") throw conflict(ref, fields);
     return [earlier];

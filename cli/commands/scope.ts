@@ -76,7 +76,7 @@ export function scopeCommand(context: Context): Command {
     .description("is it the load balancer? tests a service and names the cause")
     .option("--symptom <name>", `which layer makes ${SYMPTOMS.join(", ")}`)
     .addHelpText("after", "\nWith --symptom: exits 2 when the load balancer never makes it, 0 when it may.\n")
-    .allowExcessArguments() // to name the missing word of "ananta scope web 80"
+    .allowExcessArguments() // for a helpful error on "ananta scope web 80"
     .action(
       context.action((options: { readonly symptom?: string }, { args }: Command) => {
         if (args.length > 0) throw new UsageError(`"${args[0]!}" is not a test; use tcp, udp or outbound`);
@@ -257,13 +257,13 @@ async function report(
   return SCOPE_EXIT[outcome];
 }
 
-/** A flow in the form that `ananta flow why` takes. */
+/** Formats a flow as arguments of `ananta flow why`. */
 const flowWords = ({ protocol, source, sourcePort, destination, destinationPort }: Flow): string =>
   `${protocol === 17 ? "udp" : "tcp"} ${formatEnd(source, sourcePort)} ${formatEnd(destination, destinationPort)}`;
 
 /**
- * Calls `test` with this machine's own sockets. If the site has a built-in network, which they do not reach, it gets a
- * machine there instead, until the test ends.
+ * Calls `test` with this machine's sockets. These cannot reach the simulated network of `npm start`, so for such a site
+ * `test` gets a temporary simulated client on that network instead.
  */
 async function withTestMachine<Result>(
   { shell }: Context,

@@ -15,7 +15,7 @@ import { type Format, formatOption, isStructured, serialize } from "../terminal/
 import { createTable } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 
-/** Time limit in ms for a connection to a port with metrics. */
+/** Connect timeout in ms for the check that a metrics port is reachable. */
 const PROBE_MS = 2_000;
 
 interface Options {
@@ -93,7 +93,7 @@ async function list(context: Context, { output, stale = false }: Options, comman
   return EXIT.ok;
 }
 
-/** The state of a role is "" if the server does not have it. */
+/** Returns the server with the state of each role; "" for a role that it does not have. */
 function described(server: ananta.v1.Server, view: ClusterView) {
   const { name, address, roles, nodeId, leaving, sharesKey } = server;
   const mux = view.muxes.find((row) => row.mux.name === name)?.mux;
@@ -125,7 +125,7 @@ function managerState({ nodeId, replica }: ananta.v1.Server, view: ClusterView):
 async function remove(context: Context, name: string, options: Options, command: Command) {
   const { output, dryRun = false, keepToken = false } = options;
   const client = context.client(command);
-  // The removal reports a site that does not answer, or a missing right.
+  // Errors are ignored here: `removeServer` below reports an unreachable site or a missing permission.
   const memberships = dryRun ? [] : await membershipsOf(client, name).catch(() => []);
   const { response } = await client.changeAgain(servers.removeServer, { name, dryRun, keepToken });
   const { voters, revokedTokens, keptTokens } = response;

@@ -70,7 +70,7 @@ function print(
   context.print(`${out}: ${changes.length} files written or removed, ${unchanged} unchanged\n`);
 }
 
-/** Reports errors of the file system. They are no defects of this program. */
+/** Rethrows a file system error as a UsageError, so that no stack trace is printed. */
 function unusable(path: string, caught: unknown): never {
   if (!(caught instanceof Error && "code" in caught)) throw caught;
   const place = "path" in caught && typeof caught.path === "string" ? caught.path : path;

@@ -18,7 +18,7 @@ import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { renderFields } from "../terminal/table.js";
 
-/** Default number of backups that stay. */
+/** Default number of backups to keep. */
 const KEEP = 14;
 const KEEP_MAX = 10_000;
 const NO_HISTORY = [
@@ -104,7 +104,7 @@ async function backup(context: Context, folder: string, options: { readonly keep
   const name = backupName(clock.wallMs());
   const path = join(folder, name);
   await downloadSnapshot(context, command, path, { stale: false, withHistory: command.opts<SaveOptions>().history });
-  const facts = await snapshotFacts(disk, path); // checks every byte again, as stored
+  const facts = await snapshotFacts(disk, path); // reads the file back and verifies it
   const removed = await removeOldBackups(disk, folder, { keep, made: name });
   context.print(describe(context, path, facts));
   for (const old of removed) context.print(`removed ${join(folder, old)}\n`);

@@ -25,7 +25,7 @@ interface UsageOptions {
   readonly stale?: boolean;
 }
 
-/** Numbers of ports. */
+/** One table row. All numbers count ports, except `dips` and `ageMs`. */
 interface UsageRow {
   readonly name: readonly string[];
   dips: number;

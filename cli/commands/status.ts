@@ -55,7 +55,7 @@ async function status(context: Context, command: Command) {
   return view.health === "healthy" ? EXIT.ok : EXIT.unhealthy;
 }
 
-/** Stands for the answer while no replica gives one: all its numbers are 0. */
+/** Placeholder for when no replica answers: all its numbers are 0. */
 const NO_ANSWER = new ananta.v1.ClusterStatusResponse();
 
 function statusText(context: Context, view: ClusterView, survival: Survival, wide: boolean): string {
@@ -99,7 +99,7 @@ function statusText(context: Context, view: ClusterView, survival: Survival, wid
       const columns = createTable([...header, ...wideHeader], context.paint);
       return `\n${columns.render(rows.map((row) => [...blankNone(row.cells), ...row.wideCells]))}`;
     }
-    // The last column has notes. A terminal of 80 characters has room for the others only.
+    // The last column, NOTE, is omitted on a terminal if it is empty: only the others fit in 80 columns.
     const hasNotes = !context.shell.out.isTty || rows.some(({ cells }) => cells.at(-1) !== "");
     const shown = hasNotes ? header.length : header.length - 1;
     const columns = createTable(header.slice(0, shown), context.paint);

@@ -60,7 +60,7 @@ export function topCommand(context: Context): Command {
     .action(context.runsWithOptions(top));
 }
 
-/** The question to the Managers, and how to show its answers. */
+/** The request to the Managers, and how to display the responses. */
 interface View {
   readonly request: ananta.v1.GetTrafficRequest.$Properties & { readonly windowMs: number };
   readonly lists: readonly List[];
@@ -99,7 +99,7 @@ async function viewOf(client: Client, vip: string | undefined, options: TopOptio
 
 function measure(context: Context, client: Client, { request }: View): Promise<TrafficReport> {
   const report = readTraffic(client, request);
-  context.progress.clear(); // the answer takes a whole window, which is no delay
+  context.progress.clear(); // the response always takes a whole window, so show no progress line
   return report;
 }
 
@@ -111,7 +111,7 @@ const notesOf = (report: TrafficReport): readonly string[] => [
   ...missingTexts(report),
 ];
 
-/** Shows one measurement after the other until Ctrl-C. Once it has shown one, it outlasts faults of the Managers. */
+/** Shows measurements until Ctrl-C. After the first one, errors other than NOT_FOUND are only displayed. */
 async function follow(context: Context, client: Client, view: View): Promise<ExitCode> {
   const { interrupted, out } = context.shell;
   const { clock } = client;

@@ -96,7 +96,7 @@ interface Entry {
   /** Port on the DIPs; 0: the same as the client's destination port. */
   readonly backendPort: number;
   readonly pool: string;
-  /** Members with a port of their own. */
+  /** Members whose own port overrides `backendPort`. */
   readonly ownPorts: readonly { readonly dip: string; readonly port: number }[];
 }
 

@@ -38,7 +38,7 @@ interface WaitOptions {
 
 interface Seen {
   readonly ref: ObjectRef;
-  /** Null: it does not exist. */
+  /** Null: the object does not exist. */
   readonly object: DecodedObject | null;
 }
 

@@ -1,6 +1,6 @@
 /**
  * Runs the commands behind the console's forms in this process, with the operator's own connection. Only these commands
- * can be run, and no word of a form can be an option.
+ * can be run, and form input is never parsed as an option.
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Shell } from "../terminal/shell.js";

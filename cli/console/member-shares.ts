@@ -1,9 +1,9 @@
-/** Part of the new connections that each member of a pool gets. The Managers say who serves. */
+/** Each pool member's share of new connections, from its weight and the Managers' `serving` flag. */
 import type { ananta } from "../../proto/gen/wire.js";
 import { memberName } from "../../lib/objects/member-names.js";
 
 export interface MemberShare {
-  /** With its port if another member has the address. */
+  /** Address of the member, with its port if another member has the same address. */
   readonly dip: string;
   /** As in `MemberStatus` in `proto/ananta/v1/operator.proto`, or "standby". */
   readonly health: string;
@@ -18,7 +18,7 @@ export function memberShares({ backendPool, status }: ananta.v1.Object): readonl
   const members = (backendPool?.members ?? []).map(({ weight, ...member }) => {
     const dip = statusOf.has(memberName(member)) ? memberName(member) : member.dip;
     const { health = "unknown", reason = "", serving, standby } = statusOf.get(dip) ?? {};
-    const serves = serving ?? health === "up"; // Managers of older builds do not say it
+    const serves = serving ?? health === "up"; // older Managers do not report `serving`
     return { dip, health: standby ? "standby" : health, reason, weight: serves ? (weight ?? 100) : 0 };
   });
   const total = members.reduce((sum, { weight }) => sum + weight, 0);

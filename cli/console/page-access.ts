@@ -20,12 +20,12 @@ export interface Refusal {
   readonly reason: string;
 }
 
-/** `port`: that of the console. `needsToken`: false for the page itself, which has no data. */
+/** Returns why a request is refused, or null. `needsToken` is false for static files, which hold no data. */
 export function refusalOf(
   { method, host, origin, authorization }: RequestFacts,
   { port, token, needsToken }: { readonly port: number; readonly token: string; readonly needsToken: boolean },
 ): Refusal | null {
-  // Browsers leave out the port of HTTP.
+  // Browsers omit the default port 80 from the Host header.
   const hosts = ["127.0.0.1", "localhost", "[::1]"].map((name) => (port === 80 ? name : `${name}:${port}`));
   if (host === undefined || !hosts.includes(host.toLowerCase()))
     return {

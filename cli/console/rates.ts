@@ -1,8 +1,8 @@
-/** Rates of counters that only increase, from two readings by the clock of their own process. */
+/** Computes rates of monotonic counters from consecutive readings, timestamped by the reporting process. */
 
 /**
- * Time in ms for which a rate without a new reading is used. MUXes and hosts need some seconds to report to another
- * Manager when theirs has died, and their traffic goes on meanwhile.
+ * Time in ms for which the last rate is reused without a new reading. When a Manager dies, its MUXes and hosts need
+ * some seconds to report to another one, and their traffic goes on meanwhile.
  */
 const HELD_MS = 10_000;
 
@@ -11,7 +11,7 @@ interface Reading {
   readonly count: number;
   /** Increase per second since the reading before. Null: there was none. */
   readonly rate: number | null;
-  /** Time in ms at which the reading came. */
+  /** Local time in ms at which the reading was received. */
   readonly seenMs: number;
 }
 
@@ -31,7 +31,7 @@ export class Rates {
   of(name: string, atMs: number, count: number): number | null {
     const last = this.#readings.get(name);
     const seenMs = this.#nowMs();
-    // The other Managers may know only older readings.
+    // After a Manager fails, the others may hold only older readings.
     const isOlder = last !== undefined && atMs < last.atMs && last.atMs - atMs < HELD_MS;
     if (atMs === 0 || isOlder) return last !== undefined && seenMs - last.seenMs < HELD_MS ? last.rate : null;
     if (last?.atMs === atMs) return last.rate;

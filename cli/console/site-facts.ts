@@ -1,6 +1,6 @@
 /**
- * Data of the console, short enough for 2,000 VIPs and 500 hosts. The Managers are asked only while a page is open, and
- * only once for all pages. When a replica dies, the others answer.
+ * Data for the console's overview, compact enough for 2,000 VIPs and 500 hosts. The Managers are queried only while a
+ * page is open, and all pages share the cached responses. When a replica dies, the others answer.
  */
 import { type Client, noAnswer } from "../../lib/client/client.js";
 import { operator, snat } from "../../lib/client/methods.js";
@@ -13,7 +13,7 @@ import { Rates } from "./rates.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 import { holdersOf, holderText } from "../status/address-holders.js";
 
-/** Maximum age in ms of the answers. */
+/** Maximum age in ms of each cached response. */
 const AGE = { cluster: 400, vips: 3_000, snat: 15_000, events: 1_500 };
 /** Time limit in ms for one replica. A new leader must be visible within 2 s. */
 const REPLICA_MS = 900;
@@ -48,7 +48,7 @@ export interface ClusterFacts {
     readonly drops: number;
     /** Empty: another program announces the VIPs of this MUX. */
     readonly routers: readonly RouterLink[];
-    /** Clients with the most packets, and their part of this MUX's packets. */
+    /** Clients with the most packets, and their percentage of this MUX's packets. */
     readonly clients: readonly { readonly client: string; readonly vip: string; readonly percent: number }[];
   }[];
   readonly hosts: readonly {
@@ -71,7 +71,7 @@ export interface VipFacts {
   readonly tenant: string;
   readonly address: string;
   readonly rules: readonly { readonly name: string; readonly protocol: string; readonly port: number }[];
-  /** "serving", or the reason why it is not. */
+  /** "serving", or the reason why the VIP does not serve. */
   readonly state: string;
   /** Members of its pools. */
   readonly members: readonly MemberShare[];
@@ -240,7 +240,7 @@ function vipFacts(object: ananta.v1.Object, poolAt: ReadonlyMap<string, ananta.v
   };
 }
 
-/** Returns a function that loads at most once per `ageMs`, also for callers at the same time. */
+/** Returns a function that calls `load` at most once per `ageMs`. Concurrent callers share the result. */
 function cachedFor<T>(clock: Client["clock"], ageMs: number, load: () => Promise<T>): () => Promise<T> {
   let last: { readonly atMs: number; readonly value: Promise<T> } | null = null;
   return () => {

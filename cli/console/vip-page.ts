@@ -11,7 +11,7 @@ import { protocolText, serviceProblem } from "../objects/object-columns.js";
 import { missingTexts, readTraffic, type TrafficReport } from "../traffic/traffic-report.js";
 import { wordOf } from "./form-commands.js";
 
-/** Time in ms over which rates are measured. The answer comes after it. */
+/** Time in ms over which rates are measured. The response takes at least this long. */
 const WINDOW_MS = 1_000;
 const MEMBERS_MAX = 200;
 const CLIENTS_MAX = 8;
@@ -29,7 +29,7 @@ export interface RuleFacts {
 export interface VipPage {
   readonly address: string;
   readonly description: string;
-  /** "serving", or the reason why it is not. */
+  /** "serving", or the reason why the VIP does not serve. */
   readonly state: string;
   /** Rules, inbound NAT, and outbound NAT. */
   readonly rules: readonly RuleFacts[];
@@ -41,7 +41,7 @@ export interface VipPage {
 export interface RecentFlow {
   readonly lastAtMs: number;
   readonly protocol: string;
-  /** The end outside, and the backend, each with its port. */
+  /** `remote` is the external peer and `member` the backend, each as address and port. */
   readonly remote: string;
   readonly member: string;
   readonly isOutbound: boolean;
@@ -90,7 +90,7 @@ const rulesOf = ({ rules, inboundNat, outbound }: ananta.v1.VipSpec): readonly R
   ...(outbound ? [{ name: "outbound", protocol: "", port: "", pools: outbound.pools, backendPort: "" }] : []),
 ];
 
-/** Returns the newest flows of the VIP that `form` names, or only the failed ones, and the hosts that gave none. */
+/** Returns the newest flows of the VIP in `form`, optionally only failed ones, and unresponsive hosts. */
 export async function readRecentFlows(
   client: Client,
   form: unknown,

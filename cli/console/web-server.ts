@@ -57,7 +57,7 @@ export class WebServer {
     this.#server = createServer((request, response) => void this.#handle(request, response));
   }
 
-  /** Returns the port. Rejects with FAILED_PRECONDITION when it is taken. */
+  /** Starts listening, and returns the port. Rejects with FAILED_PRECONDITION if the port is in use. */
   start(): Promise<number> {
     return new Promise((resolve, reject) => {
       this.#server.once("error", (cause) =>

@@ -1,4 +1,4 @@
-/** The user's choice to let hosts carry backends without an agent, for `expose` and `pool add`. */
+/** Options `--agentless` and `--carriers` of `expose` and `pool add`, for backends without a Host Agent. */
 import { type Command, Option } from "commander";
 import { listed } from "../../lib/core/listed.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
@@ -28,14 +28,14 @@ export const withAgentlessOptions = (command: Command): Command =>
         .implies({ agentless: true }),
     );
 
-/** Throws for a name that no server has: a typo would take all carriers from a pool that works. */
+/** Throws for an unknown server name: a typo would leave a working pool without carriers. */
 export function checkCarriers(names: readonly string[] | undefined, { hosts, muxes }: Site, tenant: string): void {
   const unknown = names?.find((wanted) => ![...hosts, ...muxes].some(({ name }) => name === wanted));
   if (unknown === undefined || tenant !== DEFAULT_TENANT) return; // a tenant sees only the hosts of its backends
   throw new UsageError(`--carriers: there is no host "${unknown}"; "ananta get hosts" lists their names`);
 }
 
-/** Addresses that agents run for the tenant. */
+/** Returns the tenant's DIPs that Host Agents have registered. */
 export const hostedDips = (hosts: readonly ananta.v1.HostStatus[], tenant: string): ReadonlySet<string> =>
   new Set(
     hosts.flatMap(({ dips, dipTenants }) => dips.filter((_, at) => (dipTenants[at] ?? DEFAULT_TENANT) === tenant)),

@@ -1,6 +1,4 @@
-/**
- * [pure] Options of `ananta expose` that say how connections find their member (docs/concepts/choosing-a-backend.md).
- */
+/** [pure] Load-balancing options of `ananta expose` (docs/concepts/choosing-a-backend.md). */
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import {
@@ -15,7 +13,7 @@ import { parseDuration } from "../terminal/durations.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { ExposedPort } from "./ports.js";
 
-/** Values of the field `balance`, by the word of `--balance`. */
+/** Values of the field `balance`, by the argument of `--balance`. */
 export const BALANCES = { hash: "hash", "least-connections": "leastConnections" } as const;
 
 export interface BalancingOptions {
@@ -25,9 +23,9 @@ export interface BalancingOptions {
   readonly maxConnections?: string;
 }
 
-/** Fields that the command line names. */
+/** Load-balancing fields given on the command line. */
 export interface Balancing extends Pick<BackendPoolSpec, "balance" | "redispatch" | "slowStartSeconds"> {
-  /** Limit of every member. */
+  /** Connection limit, applied to each member. */
   readonly maxConnections?: number;
 }
 
@@ -47,7 +45,7 @@ export const connectionLimit = (text: string | undefined): number | null =>
 export const affinitySecondsOf = (text: string | undefined): number | null =>
   text === undefined ? null : wholeSeconds(text, "--affinity-timeout", AFFINITY_SECONDS.max);
 
-/** `max`: whole hours, in seconds. */
+/** Parses a duration into whole seconds, 0 to `max`. The error prints `max` in hours. */
 function wholeSeconds(text: string, option: string, max: number): number {
   const seconds = /^0s?$/.test(text) ? 0 : parseDuration(text, option) / 1_000;
   if (Number.isInteger(seconds) && seconds <= max) return seconds;

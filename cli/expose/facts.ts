@@ -1,4 +1,4 @@
-/** Finds out which backends serve an exposed port. The Managers say who gets new flows, and hosts try the port. */
+/** Determines which backends serve an exposed port, from the pool's status and a port check by each host. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { familyOf } from "../../lib/core/address.js";
@@ -22,35 +22,35 @@ import { type ExposedPort, isSeveral } from "./ports.js";
 
 /** Hosts answer within 5 s. */
 const CHECK_LIMITS = { timeoutMs: 10_000, hedgeMs: 5_000 };
-/** Clients from the ranges for documentation. Hosts only say what they would do with their packets. */
+/** Hypothetical clients, from the documentation prefixes. Hosts only report what they would do with them. */
 const CLIENTS = { ipv4: "192.0.2.200", ipv6: "2001:db8::200" };
-/** Stands for all ports. Hosts send nothing to a UDP port, and the discard service has hardly a rule of its own. */
+/** Port checked for an all-ports rule. Hosts send nothing to UDP ports, and 9 (discard) rarely has a rule. */
 const ANY_PORT = { protocol: "udp", port: 9 } as const;
 
 export interface Backend {
   readonly dip: string;
-  /** Empty: no host runs it. */
+  /** Name of the backend's host; empty: no host has registered the backend. */
   readonly host: string;
-  /** Present for an agentless member: the carriers through which it works. */
+  /** Present for an agentless member: the carrier hosts through which it is served. */
   readonly carriers?: readonly string[];
   /**
-   *   serving      it gets new flows, and its service was seen to take them
+   *   serving      it gets new flows, and its port was found open
    *   unchecked    it gets new flows, and nothing shows whether its service runs
    *   standby      it is meant to get no new flows until it takes over: a backup, a replica, or not the active member
    *   draining     an operator keeps new flows from it
    *   out          it cannot serve
-   *   unsettled    its first probe is under way, or MUXes and host disagree, as before a probe has noticed a failure
+   *   unsettled    its first health check is pending, or MUXes and host disagree, as just after a failure
    */
   readonly state: "serving" | "unchecked" | "standby" | "draining" | "out" | "unsettled";
-  /** Empty if it is "serving" or "unchecked". */
+  /** Why the backend is in this state; empty for "serving" and "unchecked". */
   readonly reason: string;
-  /** Absent: it has no fault, or the reason says what to do. */
+  /** Advice for the operator. Absent: the backend has no fault, or `reason` says what to do. */
   readonly remedy?: string;
-  /** True if it is not up, and serves all the same: its pool fails open, and its service was seen to take new flows. */
+  /** True if the backend serves although it is not up: its pool fails open, and its port was found open. */
   readonly servesAnyway?: boolean;
 }
 
-/** State of each member. `port` null: for outbound flows, which need no service. */
+/** Returns the state of each member. `port` is null for outbound flows, which need no listening service. */
 export async function backendsAt(
   client: Client,
   view: ClusterView,
@@ -71,7 +71,7 @@ export async function backendsAt(
         known.health === "no-host" ? null : (findings?.get(dip) ?? null),
         spec.probe !== null,
       );
-      // Carriers cannot see the backend's sockets, but its answers to their health checks.
+      // Carriers cannot list the backend's sockets, but a reply to a DNS or UDP health check proves it listens.
       const answers =
         carried.state === "unchecked" &&
         port?.protocol === "udp" &&
@@ -102,7 +102,7 @@ function stateOf(
   return { state, reason: known.reason, remedy, servesAnyway: known.serving === true && isOpen };
 }
 
-/** Marks the backends that get new flows, and whose hosts cannot answer the clients on the Vip's network. */
+/** Marks backends "out" if their host has no reply path to the Vip's network. Draining ones are skipped. */
 export function withReturnPaths(backends: readonly Backend[], { status }: Stored): readonly Backend[] {
   const reason = status.conditions.find(({ type }) => type === "ReturnPath")?.message ?? "";
   return backends.map((one) =>
@@ -112,19 +112,19 @@ export function withReturnPaths(backends: readonly Backend[], { status }: Stored
   );
 }
 
-/** Says that the pool fails open, with the likely cause if the Managers name one; null: it does not. */
+/** Returns a message if the pool fails open, with the likely cause if the Managers report one; else null. */
 export function failingOpen({ status }: Stored): string | null {
   if (!status.members.some(({ health, serving }) => serving === true && ["down", "pending"].includes(health)))
     return null;
   return status.conditions.find(({ reason }) => reason === "AllDown")?.message ?? "no member is up; it fails open";
 }
 
-/** `dip`: a backend that needs SNAT ports, or null. */
+/** Returns the host's problem, or "". If `dip` is given, its shortage of SNAT ports counts too. */
 function troubleOf(host: ananta.v1.HostStatus | undefined, dip: string | null): string {
   return host?.problem || host?.unreached || host?.portShortages.find((one) => one.dip === dip)?.text || "";
 }
 
-/** Findings by DIP, for the first 64 members: the Managers check no more. */
+/** Has the hosts check the port. Returns results by member name, for at most 64 members (the Managers' limit). */
 async function askHosts(
   client: Client,
   { ref: { tenant } }: Stored,
@@ -137,7 +137,7 @@ async function askHosts(
   const { response } = await client.read(operator.checkMembers, { flow }, CHECK_LIMITS);
   const findingsOf = async (member: ananta.v1.MemberCheck): Promise<HostFindings> => {
     const { host, answered, waiting, queueFull } = member;
-    // Security groups and `reach` may well refuse the imagined client, and let the real ones in.
+    // Ignore drops by security groups and `reach`: they may refuse the hypothetical client but not real ones.
     const drop = ["security_group", "outside_region"].includes(member.drop) ? "" : member.drop;
     const found = { host, answered, port: member.port, drop, waiting, queueFull, ports: [] };
     if (!answered || isSeveral(ports)) return found;
@@ -153,7 +153,7 @@ async function askHosts(
   );
 }
 
-/** Hosts send nothing to a UDP port, so the backend's sockets tell whether it is open. Empty: they are hidden. */
+/** Checks a UDP port in the backend's socket list, as hosts send nothing to it. Empty: no list is available. */
 async function udpPorts(
   client: Client,
   tenant: string,
@@ -170,7 +170,7 @@ async function udpPorts(
 const announcing = ({ muxes }: ClusterView) =>
   muxes.map(({ mux }) => mux).filter(({ state, drain }) => state === "live" && !drain);
 
-/** Hardware address of another device that answers for the address; null: there is none. */
+/** MAC address of another device that answers ARP or NDP for the address; null: there is none. */
 export const rivalOf = (address: string, view: ClusterView): string | null =>
   announcing(view)
     .map(({ counters }) => counters?.doubtedVips[address])
@@ -179,7 +179,7 @@ export const rivalOf = (address: string, view: ClusterView): string | null =>
 /** Reason why packets for the Vip do not arrive at a MUX; null: they do. */
 export function unreachable(vip: Stored, view: ClusterView): string | null {
   const failed = vip.status.conditions.find(
-    // The MUXes' own reasons below say more about a session.
+    // Skip NoBgpSession: the MUXes' `notReady` reasons below are more specific.
     ({ type, status, reason }) =>
       !status && ["Ready", "Announced", "RulesInForce"].includes(type) && reason !== "NoBgpSession",
   );
@@ -194,6 +194,6 @@ export function unreachable(vip: Stored, view: ClusterView): string | null {
   return lacks.length > 0 && lacks.every(({ length }) => length > 0) ? lacks.flat().join("; ") : null;
 }
 
-/** True while a MUX asks its local network whether another machine has the address. */
+/** True while a MUX runs duplicate address detection for the address on its local network. */
 export const isInDoubt = (address: IpAddress, view: ClusterView): boolean =>
   view.muxes.some(({ mux }) => mux.state === "live" && mux.counters?.doubtedVips[address] === "");

@@ -3,7 +3,7 @@
  *
  *     PROTOCOL://[HOST][:PORT][/TARGET][?NAME=VALUE&...]      https://:6443/readyz?interval=2
  *
- * `URL` cannot read it: it refuses an empty host, and takes the "+" of "+PONG" for a space.
+ * `URL` cannot read it: it refuses an empty host, and decodes the "+" of "+PONG" as a space.
  */
 import { nearest } from "../../lib/core/nearest.js";
 import {
@@ -22,11 +22,11 @@ type HealthCheckField = Exclude<keyof HealthCheck, "protocol">;
 export interface StatedHealthCheck {
   /** The fields that the command line names. */
   readonly fields: Pick<HealthCheck, "protocol"> & Partial<HealthCheck>;
-  /** Fields that stay as a stored probe has them, besides its times. A URL says all that is asked, and keeps none. */
+  /** Fields kept from the stored health check, besides its timing. Empty for a URL, which is a full definition. */
   readonly keeps: readonly HealthCheckField[];
 }
 
-/** Name of the parameter of each field. A new field of the probe needs a row. */
+/** URL parameter name of each health check field. A new field needs an entry here. */
 const PARAMETERS: Readonly<Record<HealthCheckField, string>> = {
   port: "port",
   intervalSeconds: "interval",
@@ -49,14 +49,14 @@ const PARAMETERS: Readonly<Record<HealthCheckField, string>> = {
 };
 const FIELDS = Object.keys(PARAMETERS) as readonly HealthCheckField[];
 
-/** Fields that TARGET can stand for. A protocol has at most one of them. */
+/** Fields that the TARGET part of the URL can set. A protocol has at most one of them. */
 const TARGETS: readonly HealthCheckField[] = ["path", "service", "query", "command"];
 
 const URL_PARTS = /^([a-z]+)(?::(?:\/\/([^/?:]*)(?::([^/?]*))?)?(\/[^?]*)?)?(?:\?(.*))?$/is;
 
 const refusal = (why: string): UsageError => new UsageError(`--probe: ${why}`);
 
-/** Throws UsageError. A path alone is that of an HTTP probe, with all that follows a "?". */
+/** Throws UsageError. A bare path, including any query string, means an HTTP health check. */
 export function parseHealthCheck(text: string): StatedHealthCheck {
   if (text === "tcp") return { fields: { protocol: "tcp" }, keeps: ["port"] };
   if (!text.startsWith("/")) return { fields: parseUrl(text), keeps: [] };
@@ -97,7 +97,7 @@ function parseUrl(text: string): StatedHealthCheck["fields"] {
   return { protocol, ...Object.fromEntries(stated) };
 }
 
-/** Finds a field by its parameter, or by its name in objects. Null: the parameter belongs to the probed page. */
+/** Looks up a field by URL parameter or field name. Null: the parameter is part of the checked HTTP URL. */
 function fieldNamed(name: string, protocol: HealthCheckProtocol): HealthCheckField | null {
   const field = FIELDS.find((one) => PARAMETERS[one] === name) ?? FIELDS.find((one) => one === name);
   const isPage = usesField(protocol, "path");
@@ -110,7 +110,7 @@ function fieldNamed(name: string, protocol: HealthCheckProtocol): HealthCheckFie
   );
 }
 
-/** A field that no protocol lists belongs to all of them. */
+/** True if the protocol uses the field. A field that no protocol lists in `uses` is common to all. */
 function usesField(protocol: HealthCheckProtocol, field: HealthCheckField): boolean {
   const lists = (one: HealthCheckProtocol): boolean => HEALTH_CHECK_PROTOCOLS[one].uses.some((name) => name === field);
   return lists(protocol) || !HEALTH_CHECK_PROTOCOL_NAMES.some(lists);
@@ -122,7 +122,7 @@ const parameterNames = (protocol: HealthCheckProtocol): readonly string[] =>
 const parametersOf = (protocol: HealthCheckProtocol): string =>
   `it takes ${alternatives(parameterNames(protocol), "and")}`;
 
-/** Converts the text to the type of the field, and checks it as a file's value is checked. */
+/** Converts the text to the field's type, and validates it with the schema for manifests. */
 function valueOf(name: HealthCheckField, text: string): unknown {
   const field: Field = probe.fields[name];
   const result = schemaOf(field).safeParse(

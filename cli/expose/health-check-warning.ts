@@ -1,4 +1,4 @@
-/** Finds exposed TCP ports whose failure no probe would notice, and probes that harm their service. */
+/** Warns of exposed TCP ports that no health check covers, and of health checks that harm their service. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -11,7 +11,7 @@ import { type Exposure, serves } from "./objects.js";
 import { isSeveral } from "./ports.js";
 import { leadsToMysql } from "./health-check.js";
 
-/** The objects after the change, and the level of their cluster. */
+/** The objects after the change, and the cluster's feature level. */
 interface Exposed {
   readonly pool: ApplyObject;
   readonly vip: ApplyObject;
@@ -44,7 +44,7 @@ export async function healthCheckWarning(
       `${featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and "}add --probe mysql://`
     );
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
-  // A member with a port of its own serves all rules there.
+  // A member with its own port serves all rules on that port, so one health check covers them.
   if (spec.members.every(({ port }) => port)) return null;
   const checked = spec.probe.port === 0 ? await firstPorts(client, pool) : [spec.probe.port];
   const others = rules.filter(({ backendPort }) => checked.some((port) => port !== backendPort));
@@ -60,7 +60,7 @@ export async function healthCheckWarning(
   );
 }
 
-/** Backend ports of each Vip's first rule for the pool. A probe without a port takes that of the oldest Vip. */
+/** Backend ports of each Vip's first rule for the pool. A health check with port 0 uses the oldest Vip's. */
 async function firstPorts(client: Client, { ref }: ApplyObject): Promise<readonly number[]> {
   const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant: ref.tenant });
   const ports = pages

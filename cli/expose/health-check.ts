@@ -1,4 +1,4 @@
-/** [pure] The probe that `ananta expose` gives a pool. */
+/** [pure] The health check that `ananta expose` gives a pool. */
 import type { Port } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -9,12 +9,12 @@ import type { VipRule } from "../../lib/objects/vip.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { StatedHealthCheck } from "./health-check-url.js";
 
-/** A service that has stopped gets no new connections after 2 to 3 s. */
+/** Default timing: a stopped service gets no new connections after 2 to 3 s. */
 const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
-/** Datagrams to a dead agentless backend are lost until its probe fails, so one decides, after 1 to 2 s. */
+/** Datagrams to a dead agentless backend are lost until it is marked down, so one failure suffices (1 to 2 s). */
 const carriedTimes = (rules: readonly VipRule[]) =>
   rules.some((rule) => carries(rule, "udp")) ? { ...TIMES, unhealthyThreshold: 1 } : TIMES;
-/** The first probe after a change of the role decides. */
+/** Timing with `--primary`: a single health check result is enough to detect a role change. */
 const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };
 
 interface Wish {
@@ -49,7 +49,7 @@ export function exposedHealthCheck(
   const kept = stored === null ? [] : (probe?.keeps ?? []).map((name) => [name, stored[name]] as const);
   const wanted: Partial<HealthCheck> = { protocol, ...Object.fromEntries(kept), ...probe?.fields };
   return {
-    // The timeout is at most the interval, so the one that is not named makes room for the other.
+    // The timeout must not exceed the interval. If the user gives only one, the other is adjusted.
     intervalSeconds: Math.max(intervalSeconds, wanted.timeoutSeconds ?? 0),
     timeoutSeconds: Math.min(timeoutSeconds, wanted.intervalSeconds ?? Infinity),
     healthyThreshold,
@@ -67,10 +67,10 @@ const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
 export const leadsToMysql = (rule: VipRule): boolean =>
   carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
 
-/** `udpPort` takes the silence of a backend that is off for success, so a name server gets a question. */
+/** True if the first UDP rule is for DNS. That needs a `dns` check: `udpPort` passes if a backend is off. */
 const asksDns = (rules: readonly VipRule[]): boolean => rules.find((rule) => carries(rule, "udp"))?.backendPort === 53;
 
-/** Replaces the defaults of an earlier `expose` in a stored probe. */
+/** Adapts a stored health check to agentless members, where it still has the defaults of `expose`. */
 function forCarriers(probe: HealthCheck, rules: readonly VipRule[]): HealthCheck {
   const hasDefaultTimes = isEqual({ ...probe, ...TIMES }, probe);
   const isBlind = probe.protocol === "udpPort" && [0, 53].includes(probe.port) && !probe.send && !probe.sendText;
@@ -92,7 +92,7 @@ function defaultProtocol(
   return featureLevel >= LEVEL_OF.serviceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
 }
 
-/** Port of a probe that names none. With 0 it follows the first rule of the pool. */
+/** Default port of a health check. 0 means the backend port of the pool's first rule. */
 function portOf(protocol: HealthCheckProtocol, rules: readonly VipRule[]): Port {
   const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
   const needed = transport === "udp" ? "udp" : "tcp";

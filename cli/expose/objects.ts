@@ -1,6 +1,6 @@
 /**
  * [pure] The BackendPool and the Vip that `ananta expose` writes. It only adds to stored objects, and changes only what
- * the command line names. So weights, probes and other ports stay when it runs again.
+ * the command line names. So a rerun preserves weights, health checks and other ports.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -27,7 +27,7 @@ export interface Exposure {
   readonly fields: { readonly address?: string; readonly addressPool?: string };
   /** Null: not given. */
   readonly probe: StatedHealthCheck | "none" | null;
-  /** Promise of `--primary`; true: the stored one, or else "available"; false: not given. */
+  /** `singleActive` mode from `--primary`. True: keep the stored mode, else "available". False: not given. */
   readonly primary: NonNullable<BackendPoolSpec["singleActive"]> | boolean;
   /** Those fields of the pool's `commands` that are given. */
   readonly commands?: Partial<MemberCommands>;
@@ -54,7 +54,7 @@ interface PoolChange {
 export const serves = (rule: VipRule, { protocol, port }: ExposedPort): boolean =>
   rule.port === port && (rule.protocol === protocol || rule.protocol === "tcp_udp");
 
-/** Pool for a command without `--pool`: that of the ports, else that of the whole Vip, else one of the Vip's name. */
+/** Pool used without `--pool`: that of the ports' rules, else the Vip's only pool, else the Vip's name. */
 export function defaultPool({ vip, ports }: Exposure, spec: VipSpec | null): string {
   const rules = spec?.rules ?? [];
   const ofPorts = new Set(rules.filter((rule) => ports.some((port) => serves(rule, port))).map(({ pool }) => pool));
@@ -81,7 +81,7 @@ function exposedRules({ ports, affinity }: Exposure, old: readonly VipRule[], po
       const optional = given({ endPort, backendPort, distribution: inherited ? "clientIp" : null });
       return { name: protocol === "all" ? "all" : `${protocol}-${port}`, protocol, port, pool, ...optional };
     });
-  // FTP and SIP name a port of their range on another connection, so both must reach one backend.
+  // FTP and SIP negotiate a port of the range on a control connection, so ranges default to client affinity.
   const wanted =
     affinity ?? (ports.some(isSeveral) && !old.some((rule) => rule.pool === pool && isSeveral(rule)) ? true : null);
   const distribution = wanted ? "clientIp" : "fiveTuple";
@@ -100,7 +100,7 @@ export function exposedVip(exposure: Exposure, stored: ApplyObject | null, pool:
   return objectOf(exposure.vip, stored, { ...base, ...exposure.fields, rules, outbound });
 }
 
-/** Returns the Vip with the rules of `model`, in place of those with their names. A new one gets all its fields. */
+/** Returns the Vip with the rules of `model` merged in by name. A new Vip copies all but the address fields. */
 export function vipLike({ vip, fields }: Exposure, stored: ApplyObject | null, model: VipSpec): ApplyObject {
   const spec = vipSpecIn(stored);
   const modelOf = (rule: VipRule) => model.rules.find(({ name }) => name === rule.name);
@@ -147,7 +147,7 @@ export function exposedPool(
   });
 }
 
-/** Null: the pool keeps what it has. Where only one member serves, no client can move. */
+/** Returns the new `affinitySeconds`; null: unchanged. A pool with one active member needs no affinity. */
 function affinitySecondsOf(exposure: Exposure, pool: BackendPoolSpec | null, featureLevel: number): number | null {
   const { affinity, affinitySeconds, primary } = exposure;
   if (affinitySeconds !== undefined) return affinitySeconds;
@@ -157,7 +157,7 @@ function affinitySecondsOf(exposure: Exposure, pool: BackendPoolSpec | null, fea
   return getsDefault ? AFFINITY_SECONDS.usual : null;
 }
 
-/** No write may reach a replica: the pool never fails open, and clients of a former primary get a reset. */
+/** Writes must not reach a database replica: the pool never fails open, and a former primary's clients are reset. */
 function primaryFields({ primary, commands = {} }: Exposure, pool: BackendPoolSpec | null): object {
   if (primary === false) return {};
   const singleActive = primary === true ? (pool?.singleActive ?? "available") : primary;

@@ -1,4 +1,4 @@
-/** [pure] The ports of `ananta expose`, and their addresses for people. */
+/** [pure] Parses the ports of `ananta expose`, and formats them as URLs. */
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { given } from "../../lib/core/present.js";
@@ -40,7 +40,7 @@ export const portsOf = ({ protocol, port, endPort }: VipRule): readonly ExposedP
     backendPort: null,
   }));
 
-/** True for a range and for all ports. Services open such ports on demand, so no probe can ask them. */
+/** True for a range and for all ports. Services open these on demand, so they cannot be health-checked. */
 export const isSeveral = (ports: RulePorts): boolean => isRange(ports) || ports.port === 0;
 
 const SCHEMES: Readonly<Record<string, string>> = { "tcp/80": "http", "tcp/443": "https" };

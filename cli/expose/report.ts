@@ -1,4 +1,4 @@
-/** [pure] The last words of `ananta expose`: who serves an address, and which loss it survives. */
+/** [pure] The final report of `ananta expose`: which backends serve an address, and which failures it survives. */
 import { listed } from "../../lib/core/listed.js";
 import { AGENTLESS_OFFER } from "./agentless.js";
 import type { Backend } from "./facts.js";
@@ -13,12 +13,12 @@ export interface Service {
   /** URL of a port, or the address for outbound flows. */
   readonly url: string;
   readonly isOutbound: boolean;
-  /** Reason why no packet arrives; null: they do. */
+  /** Reason why packets for the VIP reach no MUX; null: they do. */
   readonly unreachable: string | null;
   readonly backends: readonly Backend[];
   /** Sentence that says why its pool fails open; null: it does not. */
   readonly failingOpen: string | null;
-  /** Servers with the only MUX that announces. */
+  /** Name of the server whose MUX is the only one that announces the VIP; empty if there are several. */
   readonly onlyMuxes: readonly string[];
 }
 
@@ -26,7 +26,7 @@ const works = ({ state }: Backend): boolean => state === "serving" || state === 
 
 const standsBy = ({ state }: Backend): boolean => state === "standby";
 
-/** True if it works on every backend that should get new flows. */
+/** True if the service is reachable, and works on every backend that should get new flows. */
 export const isWhole = ({ unreachable, backends }: Service): boolean =>
   unreachable === null &&
   backends.some(works) &&

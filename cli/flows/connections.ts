@@ -1,6 +1,6 @@
 /**
  * [pure] Groups the records of one five-tuple by connection. A redispatched connection has a record at each member that
- * did not take its SYN, and perhaps one at the member that did. Only their times show that they belong together.
+ * did not accept its SYN, and perhaps one at the member that did. They can be matched only by their timestamps.
  */
 import { listed } from "../../lib/core/listed.js";
 import { type FlowRecord, wasReturned } from "./record.js";
@@ -12,7 +12,7 @@ const CLOCK_SKEW_MS = 1_000;
 const SYN_PAUSE_MAX_MS = 35_000;
 
 export interface Connection {
-  /** Record at the member that kept the SYN. If none did, the last of `returns`. */
+  /** Record at the member that accepted the SYN. If none did, the last of `returns`. */
   readonly record: FlowRecord;
   /** Records of SYNs that hosts returned to the MUX, oldest first. */
   readonly returns: readonly FlowRecord[];
@@ -34,7 +34,7 @@ export function connectionsOf(records: readonly FlowRecord[]): readonly Connecti
   return records.flatMap((record) => byRecord.get(record) ?? []);
 }
 
-/** Names each member that did not take the connection, with its last reason. */
+/** Names each member that did not accept the connection, with its last reason. */
 export function returnsText(returns: readonly FlowRecord[]): string {
   const last = new Map(returns.map((record) => [record.dip, record]));
   return listed([...last.values()].map((record) => `${record.dip} on ${record.host} (${returnText(record)})`));

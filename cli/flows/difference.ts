@@ -1,4 +1,4 @@
-/** [pure] Lines up a good and a bad flow: handshake, first bytes, pauses, repeated segments. */
+/** [pure] Compares a good and a bad flow: handshake, first bytes, pauses, retransmissions. */
 import type { FlowRecord } from "./record.js";
 import { secondsText, verdictOn } from "./verdict.js";
 
@@ -10,7 +10,7 @@ export interface DifferenceRow {
   readonly isWorse: boolean;
 }
 
-/** Times that differ by less are noise. */
+/** A time counts as worse only if it is at least MS_MIN longer and FACTOR_MIN times as long. */
 const MS_MIN = 50;
 const FACTOR_MIN = 2;
 

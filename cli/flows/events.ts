@@ -1,4 +1,4 @@
-/** [pure] Events of a flow in order of time, and the hops on its way with what each has seen. */
+/** [pure] The timeline of a flow, and the hops on its path with the packets that each has seen. */
 import type { Connection } from "./connections.js";
 import { formatEnd } from "./five-tuple.js";
 import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
@@ -39,7 +39,7 @@ export function eventsOf({ record, returns }: Connection, muxes: readonly MuxRec
 export interface MuxRecord {
   readonly name: string;
   readonly packets: number;
-  /** False: the kernel may have forwarded more by itself. */
+  /** False: `packets` may miss some that the eBPF program forwarded without the MUX process. */
   readonly countsAll: boolean;
   /** Time in ms since 1970 at which the MUX reset the client's connection; null: it has not. */
   readonly resetAtMs: number | null;
@@ -57,7 +57,7 @@ const sent = ({ packets, bytes, repeated }: SideRecord): string =>
   `sent ${packetsText(packets)}, ${bytes} bytes${repeated === 0 ? "" : `, ${repeated} of the packets again`}`;
 
 /**
- * Hops from the client to the server. Answers of an inbound flow do not pass a MUX, and neither does the first packet
+ * Hops from the client to the server. Replies of an inbound flow do not pass a MUX, and neither does the first packet
  * of an outbound one.
  */
 export function hopsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop[] {
@@ -100,8 +100,8 @@ function muxHops({ mux }: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop
 }
 
 /**
- * Compares the counts of MUXes and host. Null: a MUX has forgotten the flow, the kernel has forwarded some of its
- * packets, or the host has not seen its beginning, for example because the agent has started since.
+ * Compares the packet counts of MUXes and host. Null: a MUX has evicted the flow, its eBPF program has forwarded
+ * uncounted packets, or the host has not seen the handshake, for example because its agent has restarted.
  */
 export function ledgerOf(record: FlowRecord, muxes: readonly MuxRecord[]): string | null {
   const { client, dropped, openedAtMs, firstPacketAtMs } = record;

@@ -1,4 +1,4 @@
-/** Says why an outbound flow left by its VIP, if that is one for some destinations. */
+/** Explains why an outbound flow used its VIP, if that VIP has `destinations`, `except` or a `priority`. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { IpAddress } from "../../lib/core/brands.js";
@@ -6,7 +6,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { FlowRecord } from "./record.js";
 
-/** Returns null for other flows, and if the VIP is gone. It tells of the VIP as it is now. */
+/** Returns null if the flow is inbound, or its VIP is deleted or has none of these. Reads the current spec. */
 export async function whyThisVip(
   client: Client,
   { isOutbound, tenant, vip, flow }: FlowRecord,

@@ -8,12 +8,12 @@ export interface SideRecord {
   readonly packets: number;
   /** Bytes of IP packets, with their headers. */
   readonly bytes: number;
-  /** Null: there was none. */
+  /** Time of the first payload byte; null: this side sent no payload. */
   readonly firstByteAtMs: number | null;
   readonly lastPacketAtMs: number | null;
   readonly repeated: number;
   readonly repeatedBytes: number;
-  /** Packets since the last one of the other side. */
+  /** Packets that this side has sent since the other side's last packet. */
   readonly unanswered: number;
   readonly hasClosed: boolean;
 }
@@ -22,7 +22,7 @@ export interface FlowRecord {
   readonly flow: Flow;
   readonly inside: Flow;
   readonly isOutbound: boolean;
-  /** Present if the host carries it to an agentless member: its own address and port, which the backend sees. */
+  /** For a flow to an agentless member: the carrier's address and port, which the backend sees as the source. */
   readonly carriedAs?: string;
   readonly host: string;
   readonly tenant: string;
@@ -37,7 +37,7 @@ export interface FlowRecord {
   readonly lifetimeMs: number;
   /** Null: the flow is open. */
   readonly end: FlowEnd | null;
-  /** The same reason in the agent's words, only for output; empty: the flow is open. */
+  /** The Host Agent's text for `end`, only for display; empty: the flow is open. */
   readonly endText: string;
   readonly firstPacketAtMs: number;
   readonly openedAtMs: number | null;
@@ -103,7 +103,7 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
 export const wasReset = ({ end }: FlowRecord): boolean =>
   end === FlowEnd.FLOW_END_MACHINE_RESET || end === FlowEnd.FLOW_END_REMOTE_RESET;
 
-/** True if the host gave the SYN back to its MUX. Another member may have a record of the same connection. */
+/** True if the host returned the SYN to its MUX. Another member may have a record of the same connection. */
 export const wasReturned = ({ end }: FlowRecord): boolean =>
   end === FlowEnd.FLOW_END_RETURNED_CLOSED ||
   end === FlowEnd.FLOW_END_RETURNED_SILENT ||
@@ -153,7 +153,7 @@ export const recordDocument = (record: FlowRecord): Readonly<Record<string, unkn
   captures: record.captures,
 });
 
-/** Says which client a source port in the log of an agentless backend belongs to; null: the flow is not carried. */
+/** Text that maps the source which an agentless backend logs to the real client; null for other backends. */
 export const carriedText = ({ flow, dip, host, carriedAs }: FlowRecord): string | null =>
   carriedAs === undefined
     ? null

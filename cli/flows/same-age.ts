@@ -1,11 +1,11 @@
 /**
- * [pure] Notices when many flows end after the same time without a packet. That points to a timer of a client, a server
- * or a middlebox, or to one of Ananta's own.
+ * [pure] Detects many flows that end after the same idle time. That points to a timeout in a client, a server, a
+ * middlebox or Ananta itself.
  */
 import type { FlowRecord } from "./record.js";
 import { type Cause, secondsText, type Verdict, verdictOn } from "./verdict.js";
 
-/** Minimum number of flows, and the part of all that ended in this way. */
+/** A pattern needs this many flows, and this fraction of all flows with the same cause and party. */
 const FLOWS_MIN = 5;
 const SHARE_MIN = 0.5;
 /** Tolerance: 2 %, but at least 250 ms, since timers of many programs run in steps of that size. */
@@ -15,14 +15,14 @@ const TOLERANCE_MS = 250;
 const AFTER_MIN_MS = 1_000;
 
 /**
- * Other failed flows have the same age for other reasons: a client repeats its SYN after 1 s and 3 s, and the host
- * forgets every flow without an answer after the same time.
+ * Only these causes are compared. Flows that fail otherwise have equal ages anyway: a client retransmits its SYN after
+ * 1 s and 3 s, and the host expires every unanswered flow after the same time.
  */
 const ENDED_BY_TIMER: ReadonlySet<Cause> = new Set<Cause>(["reset", "timer"]);
 
 export interface CommonTimer {
   readonly afterMs: number;
-  /** Flows that ended after this time, and all that ended in the same way. */
+  /** `flows` ended after `afterMs`, out of `of` flows with the same cause and party. */
   readonly flows: number;
   readonly of: number;
   /** Name of the timer if it is Ananta's; null: it is not. */

@@ -1,5 +1,5 @@
 /**
- * Tells what happened to a flow from its record: how it ended, who ended it, and whether a side stopped
+ * Diagnoses a flow from its record: how it ended, who ended it, and whether a side stopped
  * answering. The order of the checks matters: a client that gives up closes its connection, but the cause is the
  * missing answer.
  */
@@ -7,13 +7,13 @@ import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./recor
 import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
 
 /**
- * - `open`, `closed`: as both sides want it
+ * - `open`, `closed`: no fault
  * - `dropped`: the host lets no packet of the flow pass
- * - `no-answer`: a side repeats its segments, and the other is silent
+ * - `no-answer`: one side retransmits, and the other is silent
  * - `large-packets-lost`: the same, but only for large packets
  * - `refused`: the answer to the first packet was a reset
- * - `redispatched`: the member did not take the SYN, and its host returned it to the MUX
- * - `reset`, `timer`, `half-closed`, `operator`, `configuration`: the end of the flow
+ * - `redispatched`: the member did not accept the SYN, and its host returned it to the MUX
+ * - `reset`, `timer`, `half-closed`, `operator`, `configuration`: how the flow ended
  */
 export type Cause =
   | "dropped"
@@ -34,7 +34,7 @@ export type Party = "client" | "server" | "mux" | "host agent" | "operator";
 
 export interface Verdict {
   readonly cause: Cause;
-  /** Null: nobody in particular. */
+  /** Null: no single party is responsible. */
   readonly by: Party | null;
   readonly text: string;
   /** Time in ms that the flow spent without a packet, or without an answer, before it ended. */
@@ -56,13 +56,13 @@ export const clockText = (ms: number): string => new Date(ms).toISOString().slic
 const timesText = (count: number): string => `${count} retransmission${count === 1 ? "" : "s"}`;
 
 export function verdictOn(record: FlowRecord): Verdict {
-  // A client repeats packets that the host drops, but no answer is missing.
+  // Check drops first: the client retransmits dropped packets, which would look like a silent server.
   if (record.end === FlowEnd.FLOW_END_DROPPED) return drop(record);
   if (wasReturned(record)) return redispatch(record);
   return refusal(record) ?? missingAnswer(record) ?? ending(record);
 }
 
-/** Reasons in words, by their names in metrics. */
+/** Explanations of drop reasons, keyed by their names in metrics. */
 const DROPS: Readonly<Record<string, string>> = {
   security_group: "no rule of its security groups allows it",
   snat_hold_expired: "no SNAT port became free in time",
@@ -84,7 +84,7 @@ function drop({ state, dropped, client, firstPacketAtMs }: FlowRecord): Verdict 
   return { cause: "dropped", by: "host agent", text, afterMs };
 }
 
-/** Reason why the member did not take the SYN of a record that `wasReturned`. */
+/** Reason why the member did not accept the SYN of a record that `wasReturned`. */
 export function returnText({ end, inside }: FlowRecord): string {
   if (end === FlowEnd.FLOW_END_RETURNED_FULL) return "it has reached its maxConnections";
   return end === FlowEnd.FLOW_END_RETURNED_CLOSED
@@ -105,7 +105,7 @@ function refusal(record: FlowRecord): Verdict | null {
   return { cause: "refused", by: "server", text, afterMs };
 }
 
-/** One side has repeated its last segments in vain. */
+/** Detects that one side has retransmitted without getting a reply. */
 function missingAnswer(record: FlowRecord): Verdict | null {
   const { client, server, openedAtMs, firstPacketAtMs, end } = record;
   const [silent, waiting, by] =
@@ -129,7 +129,7 @@ function missingAnswer(record: FlowRecord): Verdict | null {
 const hasAnsweredData = ({ client, server }: FlowRecord, silent: SideRecord): boolean =>
   silent.packets > 1 && (client.firstByteAtMs !== null || server.firstByteAtMs !== null);
 
-/** The host names backend and remote. For an inbound flow the backend is the server. */
+/** Maps backend or remote peer to client or server. For an inbound flow the backend is the server. */
 const partyOf = ({ isOutbound }: FlowRecord, isBackend: boolean): "client" | "server" =>
   isBackend === isOutbound ? "client" : "server";
 

@@ -60,7 +60,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   },
 };
 
-/** In the order of the help. */
+/** All commands, in the order in which the help lists them. */
 export const ENTRIES = Object.entries(GROUPS).flatMap(([group, summaries]) =>
   Object.entries(summaries).map(([name, summary]) => ({ name, summary, heading: `${group}:` })),
 );

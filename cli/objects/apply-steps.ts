@@ -1,12 +1,12 @@
 /**
- * Divides a large set of objects into steps, each of which one request can hold. Objects come after those that they
- * name, so that the site is valid after every step.
+ * Splits a large set of objects into steps that each fit in one request. Objects come after those that they reference,
+ * so that the configuration is valid after every step.
  */
 import { type ApplyObject, OBJECT_KINDS, objectKey } from "../../lib/objects/kinds.js";
 
 /** Maximum number of objects in one Apply request (operator.proto). */
 export const OBJECTS_MAX = 1_000;
-/** Maximum length of a step as JSON: half of what a request stores. */
+/** Maximum length of a step as JSON: half of the size limit of one request. */
 const STEP_CHARACTERS_MAX = 1_000_000;
 
 /** Returns the indexes of the objects of each step. */
@@ -27,22 +27,22 @@ export function stepsOf(objects: readonly ApplyObject[]): readonly (readonly num
 }
 
 /**
- * Objects in the order of their kinds. Only security groups name others of their kind, also in circles: a unit has one
- * circle and comes after the groups that it names (Tarjan's strongly connected components).
+ * Returns indivisible units of object indexes, ordered by kind. Only security groups reference their own kind, possibly
+ * in cycles: a unit is one strongly connected component (Tarjan), and follows the groups that it references.
  */
 function unitsOf(objects: readonly ApplyObject[]): readonly (readonly number[])[] {
   const byKey = new Map(objects.map(({ ref }, at) => [objectKey(ref), at]));
   const namedBy = (at: number): number[] => {
-    const { ref, object } = objects[at]!; // an index of the list
+    const { ref, object } = objects[at]!; // `at` is in range
     const peers = object.kind === "SecurityGroup" ? object.spec.rules.map(({ peer }) => peer) : [];
     return peers.flatMap((peer) =>
       peer.startsWith("sg:") ? (byKey.get(objectKey({ ...ref, name: peer.slice(3) })) ?? []) : [],
     );
   };
   const units: number[][] = [];
-  /** Objects that are seen and in no unit yet. */
+  /** Tarjan's stack: objects that are visited but not yet assigned to a unit. */
   const open: number[] = [];
-  /** Position in `open`; Infinity: it is in a unit. */
+  /** Position in `open` by object index; Infinity: the object is assigned to a unit. */
   const positions = new Map<number, number>();
   const enter = (at: number) => {
     const position = open.push(at) - 1;

@@ -12,13 +12,13 @@ import { wholeNumber } from "../scope/arguments.js";
 
 export interface BackendChoice {
   readonly tenant: string;
-  /** Addresses of the pool or the Vip. Of a server's backends, one of these is preferred, then one of their family. */
+  /** Addresses of the pool or Vip. If a server has several DIPs, these are preferred, then their IP family. */
   readonly near: readonly IpAddress[];
-  /** Members of the pool that no host runs. A server that has left is known by such an address only. */
+  /** Members without a host. Once a server has left the site, only the address identifies its backend. */
   readonly withoutHost?: readonly string[];
 }
 
-/** Returns one address for each word. Throws NOT_FOUND or INVALID_ARGUMENT for a name that does not lead to one. */
+/** Resolves each name or address to one DIP. Throws NOT_FOUND, or INVALID_ARGUMENT for an ambiguous name. */
 export async function backendsOf(
   client: Client,
   words: readonly string[],
@@ -29,14 +29,14 @@ export async function backendsOf(
   return words.map((word) => parseIpAddress(word) ?? backendOf(word, hosts, choice));
 }
 
-/** Splits "web1:8080", "10.0.0.11:8080" or "[2001:db8::11]:8080". Port 0 names a member without its own. */
+/** Splits "web1:8080", "10.0.0.11:8080" or "[2001:db8::11]:8080". Port 0 means a member without a port. */
 export function splitPort(word: string): { readonly backend: string; readonly port?: number } {
   const [, inBrackets, plain, digits] = /^(?:\[(.+)\]|([^:]+)):([^:]*)$/.exec(word) ?? [];
   if (digits === undefined) return { backend: word };
   return { backend: inBrackets ?? plain ?? "", port: wholeNumber(digits, 65_535, `the port of ${word}`, 0) };
 }
 
-/** Names a backend in an answer as the user has: "web1 (10.0.0.11)", or only by its address. */
+/** Formats a backend for output as the user gave it: "web1 (10.0.0.11)", or only the address. */
 export function asTyped(word: string, dip: string): string {
   const { backend, port } = splitPort(word);
   return parseIpAddress(backend) === null ? `${word} (${dip})` : memberName({ dip, port });

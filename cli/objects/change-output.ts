@@ -1,6 +1,6 @@
 /**
- * Output of the commands that change objects. By default they say what has happened. With another format, standard
- * output has only the objects, and the sentences go to standard error.
+ * Output of the commands that change objects. By default they print status messages. With another `-o` format, standard
+ * output has only the objects, and the messages go to standard error.
  */
 import type { Command } from "commander";
 import { isEqual } from "../../lib/core/equal.js";
@@ -18,7 +18,7 @@ export class ChangeOutput {
   readonly #context: Context;
   readonly #format: Format;
 
-  /** `command` has `outputOption`. */
+  /** `command` must have been given `outputOption()`. */
   constructor(context: Context, command: Command) {
     this.#context = context;
     this.#format = command.opts<{ readonly output: Format }>().output;
@@ -42,7 +42,7 @@ export class ChangeOutput {
     this.documents(refs, (ref) => ref, documentOf);
   }
 
-  /** JSON is a List, however many items there are. YAML has one document for each. */
+  /** Prints the items in the chosen format: JSON always as a List, YAML as one document per item. */
   documents<Item>(
     items: readonly Item[],
     refOf: (item: Item) => ObjectRef,

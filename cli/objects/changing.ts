@@ -13,7 +13,7 @@ import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
 
 const LOOK_MS = 100;
-/** Number of objects checked per round. All must be in force, so it is enough to look at the first ones. */
+/** Maximum number of objects polled per round. All must come into force, so the rest can wait. */
 const LOOKED_AT_MAX = 16;
 
 /** Waits until the objects are in force. Returns those that are not when time is up. */

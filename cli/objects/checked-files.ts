@@ -1,5 +1,5 @@
 /**
- * Reads and checks the files given with -f, and reports problems with their place in the file. Used by `apply` and
+ * Reads and checks the files given with -f, and reports problems with file, line and column. Used by `apply` and
  * `plan`.
  */
 import type { Command } from "commander";
@@ -28,8 +28,8 @@ const IN_STEPS_MAX = 150_000;
 export interface CheckedFiles {
   readonly objects: readonly ApplyObject[];
   /**
-   * Reports the problems that the server found, with their place in the file, and ends the run. Throws other errors
-   * again. `sent`: the indexes of the objects in the request, and what became of the files, if it had only some.
+   * Prints the Managers' validation errors with their file positions, and ends the run. Rethrows other errors. `sent`
+   * is for a partial request: the indexes of its objects, and a message that says what has been applied.
    */
   refuse(caught: unknown, sent?: { readonly indexes: readonly number[]; readonly outcome: string }): never;
 }
@@ -82,28 +82,25 @@ export async function readCheckedFiles(
 export async function checkFeatureLevel(context: Context, command: Command, files: CheckedFiles): Promise<void> {
   if (levelProblems(files.objects, FEATURE_LEVEL_FIRST).length === 0) return;
   const { featureLevel } = await surveyedView(context, command);
-  if (featureLevel === null) return; // the cluster is being founded, and its Managers decide
+  if (featureLevel === null) return; // the cluster is still bootstrapping; leave the check to its Managers
   const problems = levelProblems(files.objects, featureLevel);
   if (problems.length > 0) files.refuse(levelError(problems));
 }
 
-/**
- * `get -o yaml` writes generations, so a saved file contains them even when it is applied to a cluster without these
- * objects.
- */
+/** Adds a hint for a file saved with `get -o yaml`: its generations conflict if the objects do not exist. */
 const withAdvice = (problem: ServerProblem): ServerProblem =>
   problem.code === "GENERATION_CONFLICT" && problem.cause === "no-object"
     ? { ...problem, message: `${problem.message}; leave out metadata.generation to create it` }
     : problem;
 
-/** Problems that the server found, with their place in the file. */
+/** Formats the Managers' validation errors with their file positions. */
 function linesOf(error: AnantaError, sources: readonly Source[]): readonly ProblemLine[] {
   const problems = serverProblems(error);
   const lines = problems.flatMap((problem) => {
     const source = sources[problem.object];
     return source === undefined ? [] : [problemLine(source, withAdvice(problem))];
   });
-  if (lines.length < problems.length) return []; // some problems have no place: use the server's own message instead
+  if (lines.length < problems.length) return []; // some have no position: use the Managers' message
   const count = error.facts["problemCount"];
   const more = typeof count === "number" ? count - lines.length : 0;
   return more > 0 ? [...lines, `and ${more} more problems`] : lines;

@@ -12,7 +12,7 @@ import { problemLine, type Source } from "./manifests.js";
 import { serverProblems } from "../../lib/objects/server-problems.js";
 
 export interface Deletion {
-  /** With a generation, the object must still have it. */
+  /** If `generation` is set, the deletion fails unless the object still has that generation. */
   readonly ref: ObjectRef & { readonly generation?: number };
   /** File of the object; null: it was named or selected on the command line. */
   readonly source: Source | null;

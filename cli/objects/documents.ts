@@ -1,7 +1,7 @@
 /**
  * Reads the documents of a text one after the other: YAML with any number of them, JSON Lines, or the items of a JSON
  * array. The syntax tree takes a hundred times the memory of the text, so only that of one document exists at a time.
- * It is made again when a place in the document is needed for a message.
+ * A document is parsed again when an error message needs a position in it.
  */
 import { getHeapStatistics } from "node:v8";
 import {
@@ -41,7 +41,7 @@ export interface Place {
 
 export interface ReadDocument {
   readonly value: unknown;
-  /** Place of the keys within the document, or of their nearest existing parent. */
+  /** Position of the value at the path `keys`, or of its nearest existing parent. `isName`: of its key. */
   place(keys: readonly PathKey[], isName: boolean): Place;
   /** Scalar at the keys as written; null: there is none. */
   written(keys: readonly PathKey[]): string | null;
@@ -56,14 +56,14 @@ export interface ReadOptions {
   readonly isJson: boolean;
   /** True if the items of a JSON array may be read as documents of their own. */
   readonly splitsArrays: boolean;
-  /** Number of values that may still be read. It is counted down. */
+  /** Number of values that may still be read. Reading decrements it. */
   readonly budget: { values: number };
 }
 
 /** Offsets [start, end) in the text. */
 type Span = readonly [start: number, end: number];
 
-/** Reading ends at a problem that is a limit. */
+/** Yields documents and syntax problems. Stops when a size or depth limit is exceeded. */
 export function* readDocuments(written: string, options: ReadOptions): Iterable<ReadDocument | FileProblem> {
   if (isMisread(written)) {
     yield { line: 1, column: 1, message: "not text in UTF-8 or UTF-16; save the file with the encoding UTF-8" };
@@ -114,7 +114,7 @@ function* spansOf(text: string, splitsArrays: boolean): Iterable<Span> {
     return scan !== null && "end" in scan ? scan.end : null;
   };
   const first = nextAfter(0);
-  // A first line with a mistake is JSON Lines, too, if the second one is a whole value.
+  // Also detect JSON Lines whose first line is malformed: then the second line begins with "{" too.
   const second =
     endOf(first) ?? (/^\{.*\n\{/.test(text.slice(first, first + 65_536)) ? text.indexOf("\n", first) : null);
   if (second === null || !/^[{[]?$/.test(text[nextAfter(second)] ?? "")) {
@@ -141,12 +141,12 @@ function* spansOf(text: string, splitsArrays: boolean): Iterable<Span> {
   }
 }
 
-/** Yields each document when its text has been read, or a problem as soon as one is beyond a limit. */
+/** Yields each document once it is parsed. Yields a problem and stops as soon as a limit is exceeded. */
 function* parse(text: string): Iterable<Document.Parsed | SyntaxProblem> {
   const parser = new Parser();
   // The library's own search for repeated keys takes quadratic time.
   const composer = new Composer({ prettyErrors: false, uniqueKeys: false });
-  // It would also keep an error with a stack trace for every wrong token. Only the first of a document is needed.
+  // The library would also keep an error with a stack trace per bad token. Only a document's first is needed.
   const internals = composer as unknown as { onError: (...facts: unknown[]) => void };
   const { onError } = internals;
   let hasError = false;
@@ -177,7 +177,7 @@ function* parse(text: string): Iterable<Document.Parsed | SyntaxProblem> {
   yield* composer.end();
 }
 
-/** `depth` is that of the parser, which also has the document and a scalar. `count`: tokens of the document so far. */
+/** `depth` is the parser's stack depth: the nesting plus 2 (document, scalar). `count`: tokens so far. */
 function beyondLimit(lexeme: string, depth: number, count: number): string | null {
   if (lexeme.length > TOKEN_CHARACTERS_MAX)
     return `more than ${TOKEN_CHARACTERS_MAX} characters in one value; is a quote not closed?`;
@@ -187,10 +187,10 @@ function beyondLimit(lexeme: string, depth: number, count: number): string | nul
 
 class FileText {
   readonly text: string;
-  /** Line that was asked for last, and its offset. */
+  /** Cache for `place`: number and start offset of the line that was looked up last. */
   #line = 1;
   #lineStart = 0;
-  /** Document that was parsed again last. Problems come in the order of the file. */
+  /** Cache for `#find`: the document reparsed last. One is enough, because problems come in file order. */
   #parsed: { readonly span: Span; readonly document: Document.Parsed | null } | null = null;
 
   constructor(text: string) {

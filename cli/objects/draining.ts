@@ -20,9 +20,9 @@ const ROWS_MAX = 10_000;
 export interface Place {
   readonly pool: ObjectRef;
   readonly dip: IpAddress;
-  /** Present if only the member with this port is meant, of several on the backend. */
+  /** Selects one of several members with this address. Absent: all of them. */
   readonly port?: number;
-  /** Its name in answers. */
+  /** Name of the backend in messages to the user. */
   readonly shown: string;
 }
 
@@ -56,8 +56,8 @@ function openText(open: number | null): string {
 }
 
 /**
- * Inbound connections of the backend at the Vips that use the pool, and at those whose rules have gone on to other
- * pools. Null: not known.
+ * Counts the backend's open inbound connections at the Vips that use the pool, and at Vips whose rules have since moved
+ * to other pools. Null: a host did not report.
  */
 async function openConnections(client: Client, place: Place): Promise<number | null> {
   const { pool } = place;

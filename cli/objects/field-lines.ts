@@ -1,4 +1,4 @@
-/** [pure] Changed fields as lines for people. */
+/** [pure] Formats changed fields as diff lines. */
 import { stringify } from "yaml";
 import type { FieldChange } from "../../lib/objects/differences.js";
 
@@ -9,7 +9,7 @@ export function fieldLine({ path, before, after }: FieldChange): string {
   return `~ ${path}: ${flowText(before)} -> ${flowText(after)}`;
 }
 
-/** Indented lines for the fields, and one for the number of further ones. */
+/** Returns an indented line per field, and "and N more" if `more` fields were left out. */
 export const fieldLines = (fields: readonly FieldChange[], more: number): readonly string[] =>
   [...fields.map(fieldLine), ...(more > 0 ? [`and ${more} more`] : [])].map((line) => `  ${line}`);
 

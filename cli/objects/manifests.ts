@@ -1,4 +1,4 @@
-/** Reads manifests: files with any number of objects, each with its place for messages. */
+/** Reads manifests: files with any number of objects, each with its file position for error messages. */
 import { formatProblem, parsePath, type PathKey, type Problem, show } from "../../lib/objects/problems.js";
 import { API_VERSION, type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
@@ -7,7 +7,7 @@ import { UsageError } from "../terminal/exit-codes.js";
 import type { Files } from "../terminal/shell.js";
 import { type ReadDocument, VALUES_MAX, readDocuments } from "./documents.js";
 
-/** Maximum number of problems. The search for more ends then. */
+/** Validation stops after this many problems. */
 const PROBLEMS_MAX = 1_000;
 /** Maximum number of values in one object, ten times as many as the largest VIP has. */
 const OBJECT_VALUES_MAX = 200_000;
@@ -88,9 +88,9 @@ export function readFailure(caught: unknown): string {
 
 interface ParseOptions {
   readonly objectsMax?: number;
-  /** Values that may still be read, with those of other files. */
+  /** Number of values that may still be read, shared by all files of the command. */
   readonly budget?: { values: number };
-  /** False if a list is a value like any other, and not several objects. */
+  /** True: a top-level array or List holds several objects. False: it is read as one value. */
   readonly hasLists?: boolean;
 }
 

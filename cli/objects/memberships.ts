@@ -1,4 +1,4 @@
-/** Places of a server's backends in pools. They stay when the server leaves the site. */
+/** Finds the pool memberships of a server's backends. They remain when the server leaves the site. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
@@ -13,7 +13,7 @@ export interface Membership {
   readonly dip: string;
 }
 
-/** The site knows the backends of a host only until the host is removed. The read needs no majority. */
+/** Must be called before the host is removed: afterwards its backends are unknown. Needs no quorum. */
 export async function membershipsOf(client: Client, host: string): Promise<readonly Membership[]> {
   const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant: "", stale: true });
   return pages

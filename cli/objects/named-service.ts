@@ -17,7 +17,7 @@ export interface NamedService {
   readonly vips: readonly DecodedObject[];
 }
 
-/** Throws NOT_FOUND if the site has neither. A VIP comes before a GlobalEndpoint with the same name. */
+/** Throws NOT_FOUND if nothing matches. A VIP takes precedence over a GlobalEndpoint with the same name. */
 export async function namedService(client: Client, name: string, tenant: string): Promise<NamedService> {
   const [vips, globals] = await Promise.all([listObjects(client, "Vip"), listObjects(client, "GlobalEndpoint")]);
   const isNamed = ({ metadata }: DecodedObject): boolean => metadata?.name === name && metadata.tenant === tenant;

@@ -64,7 +64,7 @@ const shownStatus = ({ snat, members, endpoints, addresses }: ananta.v1.ObjectSt
   addresses,
 });
 
-/** Reasons of conditions with which a VIP, or one of its rules, has no working way to a healthy backend. */
+/** Condition reasons which mean that a VIP, or one of its rules, has no path to a healthy backend. */
 const NOT_SERVED: ReadonlySet<string> = new Set(["NoMemberTakesFlows", "FailingOpen", "NoLiveMux", "MuxesDrained"]);
 
 /** Phase, followed by conditions that affect traffic: "Ready, MembersWithoutHost", or "NotReady, FailingOpen". */
@@ -79,8 +79,8 @@ export function statusCell(object: DecodedObject): Cell {
 }
 
 /**
- * Reason why clients cannot connect to a VIP; null: they can. Scarce SNAT ports concern only connections of its
- * backends to the outside, and a part that a limit cuts off concerns no port of a rule.
+ * Reason why clients cannot connect to a VIP; null: they can. SnatPortsShared is ignored because it affects only
+ * outbound connections, and WhollyUsed because the part ignored due to a limit includes no port of a rule.
  */
 export function serviceProblem(object: DecodedObject): string | null {
   const failing = statusOf(object).conditions.find(

@@ -7,13 +7,13 @@ import { EXIT, ReportedError } from "../terminal/exit-codes.js";
 import { isInterrupted } from "../terminal/interruption.js";
 
 export interface Look {
-  /** Text about the missing state, for people; null: the wait is over. */
+  /** Progress message that says what is still awaited; null: the wait is over. */
   readonly awaited: string | null;
 }
 
 /**
- * Calls `look` until the wait is over, the time is up or Ctrl-C is pressed, and returns its last result. Managers that
- * cannot be reached are an error only at the end.
+ * Calls `look` until the wait is over, the time is up or Ctrl-C is pressed, and returns its last result. Transient
+ * errors, such as unreachable Managers, are retried, and thrown only at the end.
  */
 export async function poll<Result extends Look>(
   context: Context,
@@ -35,7 +35,7 @@ export async function poll<Result extends Look>(
   }
 }
 
-/** For `catch` around a wait that follows a change: the usual exit codes of errors would say that nothing was done. */
+/** Error handler for a wait after a committed change: the usual exit codes would imply that nothing changed. */
 export const afterChange =
   (context: Context) =>
   (caught: unknown): never => {

@@ -18,7 +18,7 @@ import { deleteAll, type DeletionOptions, wouldBeDeleted } from "./deleting.js";
 import { parseLabelSelector } from "./label-selector.js";
 import { select } from "./selecting.js";
 
-/** Objects to delete in the tenants of the files, each before those that it may name. */
+/** Returns the objects to delete in the files' tenants, each before the objects that it may reference. */
 export async function prunable(
   client: Client,
   objects: readonly ApplyObject[],
@@ -64,7 +64,7 @@ export async function prune(
   return exitCode;
 }
 
-/** The Managers check against the state without the files, so an object that is in use is only worth a warning. */
+/** Dry run of pruning. The files are not applied yet, so an object that is still in use only causes a warning. */
 async function preview(context: Context, command: Command, refs: ObjectRef[]): Promise<void> {
   try {
     const { response } = await context.client(command).read(operator.checkDelete, { refs });

@@ -39,7 +39,7 @@ export const OBJECT_TYPE_WORDS = alternatives(KINDS.map(pluralOf), "and");
 
 export type ObjectType = ResourceType & { readonly kind: ObjectKind };
 
-/** `mayBeName`: the user may have left the type out. */
+/** Looks up a type by name or alias. `mayBeName`: the word may be an object's name, so the error adds a hint. */
 export function resourceType(word: string, mayBeName = false): ResourceType {
   const lower = word.toLowerCase();
   const found = RESOURCE_TYPES.find(({ name, aliases }) => name === lower || aliases.includes(lower));

@@ -11,7 +11,7 @@ import { objectType, parseTargets } from "./resource-types.js";
 export const SELECTOR_FLAGS = "-l, --selector <selector>";
 
 export interface Selected {
-  /** With the generation that had the labels. */
+  /** Includes the generation at which the labels matched. */
   readonly ref: ObjectRef & { readonly generation: number };
   readonly object: DecodedObject;
 }
@@ -24,7 +24,7 @@ export function selectedKinds(words: readonly string[], verb: string): readonly 
   });
 }
 
-/** The labels are compared here, because older Managers know no selectors and return everything. */
+/** Lists the matching objects. Filters on the client, because older Managers ignore selectors. */
 export async function select(
   client: Client,
   kinds: readonly ObjectKind[],
@@ -33,7 +33,7 @@ export async function select(
   const selects = parseLabelSelector(selector);
   const found: Selected[] = [];
   for (const kind of kinds) {
-    // An empty tenant is the default one, as with a name. List would take it for all tenants.
+    // An empty tenant means the default tenant, as in Get. The List RPC would read it as all tenants.
     const { pages } = await client.readPages(operator.list, { kind, tenant: tenant || DEFAULT_TENANT });
     for (const object of pages.flatMap(({ objects }) => objects)) {
       const { tenant: own, name, labels, generation } = metadataOf(object);

@@ -3,8 +3,8 @@
  *
  *   1. A plan reads objects and returns them as they should be.
  *   2. They are written on the condition that each still has the generation that was read, or still does not exist.
- *   3. After a conflict the plan runs again on the new state, unless somebody has changed one of its fields in another
- *      way. Then nothing is written, and the user sees their change.
+ *   3. After a conflict the plan runs again on the new state, unless another writer has set one of its fields to a
+ *      different value. Then nothing is written, and the error shows the other writer's change.
  */
 import type { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
@@ -39,7 +39,7 @@ export interface Stored extends ApplyObject {
 
 /** Reads objects for a plan. A plan writes only objects that it has read. */
 export interface Reader {
-  /** Null: it does not exist. */
+  /** Returns null if the object does not exist. */
   find(ref: ObjectRef): Promise<Stored | null>;
   /** Throws NOT_FOUND. */
   get(ref: ObjectRef): Promise<Stored>;
@@ -61,11 +61,11 @@ export const withUpdateOptions = (command: Command): Command =>
 
 export async function readStored(client: Client, ref: ObjectRef): Promise<Stored> {
   const { response } = await client.read(operator.get, { ref });
-  return storedOf(response.object!); // the answer to Get has one
+  return storedOf(response.object!); // always set in the response
 }
 
 export const storedOf = (object: DecodedObject): Stored => ({
-  ...objectsFromWire([object])[0]!, // it returns one for each, or throws
+  ...objectsFromWire([object])[0]!, // one result per input, or it throws
   status: statusOf(object),
 });
 
@@ -80,7 +80,7 @@ export async function update(context: Context, command: Command, plan: Plan): Pr
   const client = context.client(command);
   const isDryRun = command.opts<{ readonly dryRun?: boolean }>().dryRun === true;
   const untilMs = client.clock.nowMs() + client.timeoutMs;
-  /** Objects of the refused attempt, as they were read and as they were wanted. */
+  /** Objects of the previous, conflicting attempt: `base` as read, `wanted` as planned. */
   let tried = new Map<string, { readonly base: ApplyObject | null; readonly wanted: ApplyObject }>();
   for (let failures = 1; ; failures++) {
     const bases = new Map<string, Stored>();
@@ -120,7 +120,7 @@ async function checkLevel(client: Client, objects: readonly ApplyObject[]): Prom
   if (problems.length > 0) throw levelError(problems);
 }
 
-/** The other problems of such a request may be consequences of the outdated read. */
+/** True if any problem is a generation conflict. Other problems may then result from the stale read. */
 const isConflict = (error: AnantaError): boolean =>
   error.code === "GENERATION_CONFLICT" || serverProblems(error).some(({ code }) => code === "GENERATION_CONFLICT");
 
@@ -139,7 +139,7 @@ export function conflict(ref: ObjectRef, theirs: readonly FieldChange[]): Ananta
   );
 }
 
-/** Says what the update has changed, and waits until all its objects are in force. */
+/** Prints what the update has changed, and waits until all its objects are in force. */
 export async function finish(context: Context, command: Command, done: Update): Promise<ExitCode> {
   const { changes, response, isDryRun, untilMs } = done;
   const output = new ChangeOutput(context, command);
@@ -151,7 +151,7 @@ export async function finish(context: Context, command: Command, done: Update): 
       output.say(line);
   }
   output.objects(changes.map(({ wanted }) => wanted));
-  // An unchanged object may still be on its way to the MUXes, from an earlier run or another operator.
+  // An unchanged object may still be propagating to the MUXes, from an earlier run or another operator.
   const awaited = changes.filter(({ change }) => !isDryRun && (!response.inForce || change === "unchanged"));
   const client = context.client(command);
   const left = await waitInForce(

@@ -65,7 +65,7 @@ function createPresenter(context: Context, { type, names, options }: WatchReques
   const choice = { wide: output === "wide", tenant: options.allTenants === true };
   const table = createTable(objectHeader(type.kind, choice), context.paint);
   const isTable = !isStructured(output) && output !== "name";
-  /** Rows of the current state until it is shown; then null. */
+  /** Buffered rows of the initial listing; null once they are printed. */
   let first: (readonly Cell[])[] | null = [];
   const showFirst = (): void => {
     if (first === null || !isTable) return;

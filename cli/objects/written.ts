@@ -1,4 +1,4 @@
-/** [pure] Objects that commands put together from their arguments. They get the checks and defaults of files. */
+/** [pure] Builds objects from command-line arguments, with the same validation and defaults as for files. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { validateDocument } from "../../lib/documents/schema.js";
 import { documentFromWire, wireSpec } from "../../lib/documents/wire.js";

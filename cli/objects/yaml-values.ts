@@ -1,7 +1,7 @@
 /**
- * Converts a parsed YAML document into plain values, with references (`*name`) and merge keys (`<<`). A reference gives
- * the same value again and no copy, so time and memory follow the length of the text. The size that the values would
- * have as copies is counted, because that is what their readers go through.
+ * Converts a parsed YAML document into plain values, resolving aliases (`*name`) and merge keys (`<<`). An alias shares
+ * the anchored value and does not copy it, so time and memory are linear in the text. The size limit applies to the
+ * expanded size, because later code traverses every alias.
  */
 import { type Alias, isAlias, isMap, isNode, isScalar, isSeq, type YAMLMap } from "yaml";
 import { DEPTH_MAX } from "../../lib/core/json-text.js";
@@ -12,15 +12,15 @@ export interface Converted {
   readonly value: unknown;
   /** Text of a number or a boolean, as it stands in the file. */
   readonly written?: string;
-  /** Number of scalars, lists and mappings, with references written out. */
+  /** Number of scalars, lists and mappings, with aliases expanded. */
   readonly size: number;
-  /** Levels of nesting, likewise. */
+  /** Nesting depth, with aliases expanded. */
   readonly depth: number;
 }
 
 const NOTHING: Converted = { value: null, size: 1, depth: 0 };
 
-/** Fields whose text YAML would often change: it reads 8.0 and 0008 as the number 8. */
+/** Fields that are read as literal text: YAML would parse 8.0 and 0008 as the number 8. */
 const VERBATIM_FIELDS = new Set(["send", "expect", "sendText", "expectText"]);
 
 export const isMergeKey = (key: unknown): boolean => isScalar(key) && key.type === "PLAIN" && key.source === "<<";
@@ -35,7 +35,7 @@ export class YamlValues {
   #size = 0;
   #isFull = false;
 
-  /** `earlierAnchors` are those of the file's earlier documents. Those of this one are added. */
+  /** `earlierAnchors` holds the anchors of the file's earlier documents; this document's are added to it. */
   constructor(sizeMax: number, earlierAnchors: Set<string>) {
     this.#sizeMax = sizeMax;
     this.#earlierAnchors = earlierAnchors;
@@ -92,7 +92,7 @@ export class YamlValues {
     );
   }
 
-  /** Own fields come before merged ones, and earlier merged ones before later ones (yaml.org/type/merge.html). */
+  /** Own fields override merged ones, and earlier merges override later ones (yaml.org/type/merge.html). */
   #mapping({ items }: YAMLMap): Converted {
     const fields = new Map<string, unknown>();
     const own = new Set<string>();

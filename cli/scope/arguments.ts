@@ -1,4 +1,4 @@
-/** Arguments that the tests of TCP and UDP share, and the check of the machine on which they run. */
+/** Arguments shared by `scope tcp` and `scope udp`, and the check that this machine is not a backend. */
 import { ananta } from "../../proto/gen/wire.js";
 import type { Client } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -27,8 +27,8 @@ export async function serviceOf(client: Client, { protocol, vip, port, tenant }:
 }
 
 /**
- * Ends the command if this machine is a member of one of the VIP's pools. On a server of `ananta init` or `join` it
- * only warns, because such a site may have no other machine. The VIP must let connections lead back for that.
+ * Aborts the command if this machine is a member of one of the VIP's pools. A server set up by `ananta init` or `join`
+ * only gets a warning, as its site may have no other machine, unless the VIP has `hairpin: drop`.
  */
 export async function checkOwnMembership(
   context: Context,

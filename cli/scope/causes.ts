@@ -1,4 +1,4 @@
-/** Causes that `ananta scope` names, with the part of the path that has each, and what to do. */
+/** Fault causes that `ananta scope` reports, each with its hop on the path and a remedy. */
 import { REMEDIES } from "../../lib/objects/member-cause.js";
 
 /** Parts of the path in the order of a client's packets. */

@@ -1,4 +1,4 @@
-/** Result of `ananta scope udp` for people and for programs. */
+/** Formats the result of `ananta scope udp` as text and as a JSON or YAML document. */
 import { createTable, type Paint } from "../terminal/table.js";
 import type { Counted, DatagramResult } from "./datagram.js";
 import type { Service } from "./test-connections.js";

@@ -1,6 +1,6 @@
 /**
- * [pure] Decides whether a fault lies with the load balancer. The steps are those of a support engineer: does a
- * connection open? If not, does the configuration lead to a backend that takes it? If it does, where do packets end?
+ * [pure] Decides whether a fault lies with the load balancer, in three steps: does a connection open? If not, does the
+ * configuration lead to a backend that accepts it? If it does, where are the packets lost?
  */
 import { memberCause } from "../../lib/objects/member-cause.js";
 import type { Trial } from "../../lib/runtime/service-client.js";
@@ -14,7 +14,7 @@ export interface Finding {
   readonly hop: Hop;
   readonly text: string;
   readonly remedy: string;
-  /** Members concerned; none: all connections are. */
+  /** Addresses of the affected members; empty: the fault affects all connections. */
   readonly dips: readonly string[];
 }
 
@@ -26,7 +26,7 @@ export interface Diagnosis {
   readonly others: readonly Finding[];
 }
 
-/** A connection of the test, and its way. `flow` is null for one that succeeded. */
+/** A test connection and its path. `flow` is null if the path was not looked up, as after a success. */
 export interface TestedFlow extends Trial {
   readonly flow: FlowFacts | null;
 }
@@ -43,14 +43,14 @@ export function faultOf(member: MemberFacts): Finding | null {
 }
 
 /**
- * Adds faults of the site that clients may notice, such as a dead MUX. This is the last step: if no cause was found,
- * but something has a fault, that fault is named.
+ * Adds site-wide faults that clients may notice, such as a dead MUX. This is the last step: if the cause is still
+ * "unknown", the fault that affects the most members becomes the cause.
  */
 export function withSiteFaults(before: Diagnosis, site: SiteFacts): Diagnosis {
   return withMuxFaults(withHostFault(before, site), site);
 }
 
-/** Causes that only say where packets were last seen. The probes of the MUXes may know why. */
+/** Causes that only say where packets were last seen. The MUXes' host probes may give the exact reason. */
 const VAGUE: ReadonlySet<Cause> = new Set<Cause>(["host-silent", "lost-before-host", "answers-lost"]);
 
 function withHostFault(before: Diagnosis, { hosts }: SiteFacts): Diagnosis {
@@ -77,7 +77,7 @@ function withMuxFaults(before: Diagnosis, { muxes }: SiteFacts): Diagnosis {
   return { ...before, others };
 }
 
-/** `tested` is empty when the client itself did not connect. Then only the configuration and the backends count. */
+/** Diagnoses a service. With no `tested` connections (`--from`), only configuration and backends count. */
 export function judge(service: ServiceFacts, tested: readonly TestedFlow[]): Diagnosis {
   const found = memberFindings(service.members);
   const failed = tested.filter(({ result }) => result !== "open");
@@ -111,7 +111,7 @@ function responsibleFor(
   failed: readonly TestedFlow[],
   found: readonly Finding[],
 ): readonly Finding[] {
-  // A member that refuses the host's connection has refused these, even if the pool has changed since.
+  // A member that refuses its host's test connection explains refusals, even if the pool has changed since.
   const refusing = failed.some(isRefused) ? found.filter(({ cause }) => REFUSING.has(cause)) : [];
   if (refusing.length > 0 && failed.every(isRefused)) return refusing;
   const dips = new Set(failed.map(({ flow }) => flow?.dip ?? ""));
@@ -137,7 +137,7 @@ export function diagnosis(cause: Finding, found: readonly Finding[]): Diagnosis 
 const mostOf = (found: readonly Finding[]): Finding =>
   found.reduce((most, one) => (one.dips.length > most.dips.length ? one : most));
 
-/** Faults before any member: the address, its announcement, the port. */
+/** Finds a fault that precedes the choice of a member: no VIP, not announced, no rule, or an empty pool. */
 function configurationFault({ vip, notAnnounced, rule, ports, members }: ServiceFacts): Finding | null {
   if (vip === null) return finding("no-vip", "no VIP has this address");
   if (notAnnounced !== "") return finding("not-announced", `VIP ${vip.name} is not announced: ${notAnnounced}`);
@@ -148,7 +148,7 @@ function configurationFault({ vip, notAnnounced, rule, ports, members }: Service
   return members.length === 0 ? finding("no-members", "the pool has no members") : null;
 }
 
-/** Faults of members, one item for each text. */
+/** Returns the faults of members, grouped by their message. */
 function memberFindings(members: readonly MemberFacts[]): readonly Finding[] {
   const byText = new Map<string, Finding>();
   for (const member of members) {
@@ -160,11 +160,11 @@ function memberFindings(members: readonly MemberFacts[]): readonly Finding[] {
   return [...byText.values()];
 }
 
-/** The members are in order. Finds the last part of the path that has seen a failed connection. */
+/** For failures that no member fault explains: finds the last hop that has seen a failed connection. */
 function pathFault({ members }: ServiceFacts, failed: readonly TestedFlow[]): Finding {
   const muxes = failed.flatMap(({ flow }) => flow?.muxes ?? []);
   const seen = failed.filter(({ flow }) => flow?.muxes.some(({ inFlowTable }) => inFlowTable) === true);
-  // Hosts were asked about the first one. Members that did not take its SYN have had a packet, too.
+  // Host counters are for the first failed flow. Members that returned its SYN have counted a packet too.
   const reached = members.filter(({ packetsIn }) => packetsIn > 0);
   const atHost = reached.find(({ dip }) => dip === failed[0]?.flow?.dip) ?? reached[0];
   if (failed.every(isRefused)) {

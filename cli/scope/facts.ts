@@ -21,7 +21,7 @@ export interface MemberFacts extends KnownFacts, HostFindings {
   readonly packetsOut: number;
   /** Packets to the backend and from it since the start of the agent. */
   readonly dipPackets: number;
-  /** Newest changes of its health by probes, oldest first. */
+  /** The member's latest health check transitions, oldest first. */
   readonly probeChanges: readonly { readonly ageMs: number; readonly healthy: boolean; readonly reason: string }[];
 }
 
@@ -30,15 +30,15 @@ export interface ServiceFacts {
   readonly vip: { readonly tenant: string; readonly name: string } | null;
   /** Why the VIP is not announced; "": it is. */
   readonly notAnnounced: string;
-  /** True if that is for lack of BGP sessions. Routers may still have a stale or static route. */
+  /** True if `notAnnounced` is due to missing BGP sessions. Routers may still have a stale or static route. */
   readonly lacksSessions?: boolean;
   /** Ports of the VIP, one text for each protocol that has some: "TCP port 80, 443". */
   readonly ports: readonly string[];
-  /** Rule that takes the port; "": none does. */
+  /** Name of the rule that matches the port; "": none does. */
   readonly rule: string;
   readonly pool: string;
   readonly members: readonly MemberFacts[];
-  /** A rule balances the port, and its pool fails open. Ports of inbound NAT ignore health. */
+  /** True if a load-balancing rule matches the port and its pool fails open. Inbound NAT ignores health. */
   readonly isAllDown: boolean;
   /** Number of members that were not checked. */
   readonly leftOut: number;
@@ -47,18 +47,18 @@ export interface ServiceFacts {
 /** Problems of the site that concern all services, one sentence each. */
 export interface SiteFacts {
   readonly muxes: readonly string[];
-  /** Some backends that cannot open connections to the outside. */
+  /** Backends that lack SNAT ports for outbound connections; at most ten per host. */
   readonly withoutPorts: readonly { readonly host: string; readonly dip: string; readonly text: string }[];
   readonly hosts: readonly HostFacts[];
 }
 
 export interface HostFacts {
   readonly name: string;
-  /** Since when it does not answer, as a sentence; "": it answers. */
+  /** Sentence that says since when the host has been unresponsive; "": it responds. */
   readonly silent: string;
   /** Present if the host answers the Managers, but packets do not get through it. */
   readonly fault?: { readonly isOfTunnel: boolean; readonly text: string };
-  /** `tenant` null: the replica's build is too old to name it. */
+  /** The host's backends. `tenant` is null if the replica is too old to report it. */
   readonly backends: readonly { readonly tenant: string | null; readonly dip: string }[];
 }
 
@@ -80,7 +80,7 @@ export async function readSite(client: Client): Promise<SiteFacts> {
   };
 }
 
-/** Way of one flow, as the MUXes see it. */
+/** Path of one flow, as the MUXes see it. */
 export interface FlowFacts {
   /** Backend that gets the flow; "": none. */
   readonly dip: string;
@@ -93,7 +93,7 @@ export interface FlowFacts {
   }[];
 }
 
-/** Time limit in ms for questions to hosts. They wait for backends that do not answer. */
+/** Timeout in ms for the hosts' checks of members, which wait for unresponsive backends. */
 const CHECK_TIMEOUT_MS = 14_000;
 
 /** DIPs of all pools that the VIP's rules name. */
@@ -122,7 +122,7 @@ export async function readService(client: Client, flow: Flow): Promise<ServiceFa
   const announced = vip.status?.conditions?.find(({ type }) => type === "Announced");
   const isBalanced = vipSpecOf(vip).rules.some(({ name }) => name === rule);
   const portCount = triedPorts(response.members);
-  const isNoneUp = status.every(({ health }) => health === "down"); // older Managers do not say who serves
+  const isNoneUp = status.every(({ health }) => health === "down"); // older Managers omit `serving`
   return {
     vip: { tenant: metadataOf(vip).tenant, name: metadataOf(vip).name },
     notAnnounced: announced === undefined || announced.status ? "" : announced.message,
@@ -171,7 +171,7 @@ async function readPool(
   return response.object ?? new ananta.v1.Object();
 }
 
-/** Stands for a member that has left the pool since its host was asked. */
+/** Placeholder status for a member that has left the pool since its host checked it. */
 const GONE = { health: "drained", reason: "it has left the pool" };
 
 function memberFacts(

@@ -12,12 +12,12 @@ type Share = ananta.v1.SnatShare;
 const RECORDS_MAX = 1_000;
 /** Age in ms of the oldest record that counts. */
 const PERIOD_MS = 30_000;
-/** Reasons of hosts for dropping a connection without a port. */
+/** Drop reasons that mean that a connection got no SNAT port. */
 const WITHOUT_PORT: ReadonlySet<string> = new Set(["snat_hold_expired", "snat_hold_full"]);
-/** No host knows the backend, or the Managers are too old to have records. */
+/** Errors treated as no records: no host has the backend, or the Managers are too old for flow records. */
 const NO_RECORDS: ReadonlySet<ErrorCode> = new Set(["NOT_FOUND", "UNIMPLEMENTED"]);
 
-/** Returns how many connections of the backend found no SNAT port lately. */
+/** Returns how many connections of the backend got no SNAT port within the last PERIOD_MS. */
 export async function connectionsWithoutPort(
   client: Client,
   backend: { readonly tenant: string; readonly dip: string },
@@ -51,7 +51,7 @@ export function judgeOutbound(
   const usable = shares.filter(({ limit }) => limit > 0);
   if (usable.length === 0)
     return diagnosis(finding("no-outbound-vip", "no VIP has `outbound` for a pool of the backend", [dip]), []);
-  // A host lists few of its backends, and those of two tenants may have the same address.
+  // Match the host too: two tenants may use the same DIP. A host lists only some shortages, so `failed` counts too.
   const listed = withoutPorts.find((one) => one.dip === dip && usable.some(({ host }) => host === one.host));
   if (listed === undefined && failed === 0) return { outcome: "L4 OK", cause: null, others: [] };
   const found = listed?.text ?? `gets no SNAT port: ${failed} connections failed lately`;

@@ -1,4 +1,4 @@
-/** Test connections from a member of the pool that its own host has dropped, by reason. */
+/** When `scope` runs on a pool member: counts the test connections that its own host dropped, by reason. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { Trial } from "../../lib/runtime/service-client.js";
@@ -14,9 +14,9 @@ const PERIOD_MS = 30_000;
 export interface OwnDrops {
   /** Address of this machine. */
   readonly dip: string;
-  /** Connections that the VIP led back to this machine. */
+  /** Number of connections dropped because they were balanced back to this machine. */
   readonly hairpins: number;
-  /** Connections for which no VIP has SNAT ports. */
+  /** Number of connections dropped because this machine has no outbound VIP for SNAT. */
   readonly withoutVip: number;
 }
 

@@ -18,7 +18,7 @@ const ONE_BY_ONE_MAX = 5;
 export interface Reported {
   /** Command line of the test, without `ananta`. */
   readonly command: string;
-  /** Result for people, and the same for programs. */
+  /** The result as readable text, and as JSON. */
   readonly text: string;
   readonly json: string;
   readonly facts: ServiceFacts;
@@ -54,7 +54,7 @@ function commandsFor({ facts, flows }: Reported): ReadonlyMap<string, readonly s
 
 const fileName = (address: string): string => address.replaceAll(":", "-");
 
-/** Refuses a name before the test runs, whose connections would be in vain. */
+/** Validates the report's file name before the test, so that a bad name does not waste a test run. */
 export async function checkReportName(context: Context, path: string): Promise<void> {
   if (/^(-|$)/.test(path)) throw new UsageError(`--report: "${path}" is not a file name; write for example report.zip`);
   await expectNoFile(context.shell.env.disk, path);

@@ -1,4 +1,4 @@
-/** Test connections that no member has taken. Hosts return their SYNs to the MUX, so the client sees only silence. */
+/** Diagnoses test connections that no member accepted. Hosts return the SYNs to the MUX, so clients time out. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
@@ -8,7 +8,7 @@ import type { ServiceFacts } from "./facts.js";
 import { flowOf, type Service } from "./test-connections.js";
 import { faultOf, finding, type TestedFlow, type Diagnosis, diagnosis } from "./diagnosis.js";
 
-/** Returns the records of the first connection without an answer, if the last member that got it has returned it. */
+/** Returns the records of the first unanswered connection, if the last member tried has returned its SYN. */
 export async function returnedSyns(
   client: Client,
   service: Service,
@@ -20,11 +20,11 @@ export async function returnedSyns(
   const { response } = await client.read(operator.findFlows, { flow });
   const [newest] = connectionsOf(response.flows.map(recordOf));
   if (newest === undefined || !wasReturned(newest.record)) return [];
-  // Otherwise the MUX has sent it on, and it was lost on that way.
+  // If the MUX's last choice has not returned the SYN, the SYN was lost on the path to that member.
   return newest.returns.some(({ dip }) => dip === silent.flow?.dip) ? newest.returns : [];
 }
 
-/** Names members that are full, or that have recovered since the test. Their hosts' own connections show neither. */
+/** Blames members that are full, or have recovered since the test. The hosts' port checks detect neither. */
 export function withReturnedSyns(
   before: Diagnosis,
   { members }: ServiceFacts,
@@ -34,7 +34,7 @@ export function withReturnedSyns(
   if (cause === null || returns.length === 0) return before;
   const dipsWith = (end: FlowEnd): readonly string[] =>
     [...new Set(returns.filter((record) => record.end === end).map(({ dip }) => dip))].sort();
-  // Any other cause is a guess from the counts of packets, and the records know better.
+  // A cause that is not a member's fault is a guess from packet counts, so the flow records override it.
   const isOfMember = members.some((member) => faultOf(member)?.cause === cause.cause);
   const full = dipsWith(FlowEnd.FLOW_END_RETURNED_FULL);
   if (full.length > 0)

@@ -1,4 +1,4 @@
-/** Checks that connections which were answered have come to the site. Otherwise something else answers there. */
+/** Checks that answered test connections reached this site. If not, another device answers for the address. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { sleep } from "../../lib/client/watch.js";
@@ -10,14 +10,14 @@ import { flowOf, type Service } from "./test-connections.js";
 import { type Finding, finding, type Diagnosis, diagnosis } from "./diagnosis.js";
 
 const { PROTOCOL_TCP } = ananta.v1.Protocol;
-/** Pauses in ms between questions. MUXes and hosts learn a moment later of connections that their kernel forwards. */
+/** Delays in ms before each look-up. MUX and agent processes learn of kernel-forwarded flows a little late. */
 const PAUSES_MS = [0, 300, 700, 1_500];
 /** Age in ms of the oldest record that counts: a test takes some seconds, and clocks may differ. */
 const PERIOD_MS = 30_000;
 /** Maximum number of records that the Managers return. */
 const RECORDS_MAX = 1_000;
 
-/** Names what is wrong with an answer that did not come from the site. `trials` may be empty. */
+/** Changes the diagnosis to "foreign-answer" if the replies did not come from the site. `trials` may be empty. */
 export async function withSightings(
   client: Client,
   service: Service,
@@ -62,7 +62,7 @@ async function whyForeign(
   return answered.length === 1 ? "no MUX saw the connection" : "no MUX saw the connections";
 }
 
-/** A MUX or host that does not answer may have seen the flow. */
+/** True if a MUX or host has seen the flow, or does not answer and so may have seen it. */
 async function mayHaveCome(client: Client, flow: Flow): Promise<boolean> {
   const [{ response }, { muxes }] = await Promise.all([
     client.read(operator.findFlows, { flow, limit: 1 }),
@@ -76,8 +76,8 @@ async function mayHaveCome(client: Client, flow: Flow): Promise<boolean> {
 }
 
 /**
- * A NAT or proxy changes the client's address. The test's connections are then as many from one other address. Those of
- * TCP have no data.
+ * A NAT or proxy hides the client's address. So this looks for at least `count` recent flows from any one address; for
+ * TCP, only flows without payload, like those of the test.
  */
 async function mayHaveComeBehindNat(client: Client, service: Service, tenant: string, count: number): Promise<boolean> {
   const { protocol, destination, destinationPort } = service;

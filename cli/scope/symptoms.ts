@@ -1,10 +1,10 @@
-/** Says which layer makes what a user sees. The load balancer forwards packets and never reads their content. */
+/** Maps symptoms to the layer that causes them. The load balancer forwards packets and never reads payload. */
 
 export type Layer = "DNS" | "L4" | "TLS" | "HTTP";
 
 export interface Symptom {
   readonly layer: Layer;
-  /** False: the load balancer never makes it. */
+  /** False: the load balancer cannot cause this symptom. */
   readonly isPossiblyOurs: boolean;
   readonly text: string;
   readonly next: string;

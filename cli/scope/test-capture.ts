@@ -20,15 +20,15 @@ const HEADER_BYTES = "128";
 const LONGEST = "60s";
 
 export interface TestCapture {
-  /** A pcapng file. Null: nothing was captured, such as without the right to it. */
+  /** Contents of a pcapng file. Null: nothing was captured, for example for lack of permission. */
   readonly packets: Uint8Array | null;
-  /** Output of the commands, which says why. */
+  /** Output of the `ananta capture` commands, including their errors. */
   readonly log: string;
 }
 
 export interface CaptureOptions {
   readonly client: Client;
-  /** Machine that runs the test. */
+  /** Opens the sockets for the test. */
   readonly services: ServiceClient;
   readonly service: Service;
   /** Options with which `ananta` reaches the Managers. */
@@ -59,7 +59,7 @@ export async function captured<Result>(
   }
 }
 
-/** Reads the packets of a capture, and leaves out their data. `missing` has a line for each place that failed. */
+/** Reads a capture and strips the payloads. `missing` has a line for each MUX or host that failed. */
 async function headersIn(
   client: Client,
   capture: string,

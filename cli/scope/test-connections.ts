@@ -1,4 +1,4 @@
-/** Test connections from this machine to a service, and the way of each that failed. */
+/** Test connections from this machine to a service, and the path of each that failed. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
@@ -9,9 +9,9 @@ import { type FlowRecord, recordOf } from "../flows/record.js";
 import { readFlow, type ServiceFacts } from "./facts.js";
 import type { TestedFlow } from "./diagnosis.js";
 
-/** Time limit in ms for a handshake. The kernel repeats an unanswered SYN after 1 s and after 3 s. */
+/** Time limit in ms for a handshake. The kernel retransmits an unanswered SYN after 1 s and after 3 s. */
 const CONNECT_MS = 3_500;
-/** Maximum number of failed connections whose way is looked up. */
+/** Maximum number of failed connections whose path is looked up. */
 const EXPLAINED_MAX = 8;
 
 export type Service = Pick<Flow, "protocol" | "destination" | "destinationPort">;
@@ -25,7 +25,7 @@ export async function connectAll(
   return Promise.all(Array.from({ length: attempts }, connect));
 }
 
-/** Adds the way of the first failed connections. */
+/** Looks up the path of the first EXPLAINED_MAX failed connections. */
 export async function withPaths(client: Client, service: Service, trials: readonly Trial[]): Promise<TestedFlow[]> {
   const explained = new Set(trials.filter(({ result }) => result !== "open").slice(0, EXPLAINED_MAX));
   return Promise.all(
@@ -36,7 +36,7 @@ export async function withPaths(client: Client, service: Service, trials: readon
   );
 }
 
-/** Records of those test connections that hosts have carried to agentless members. */
+/** Returns the flow records of the test connections that went to agentless members. */
 export async function carriedFlows(
   client: Client,
   service: Service,
@@ -56,12 +56,12 @@ export async function carriedFlows(
   return records;
 }
 
-/** Source port of a connection that is only asked about. The choice of the backend may differ for other ports. */
+/** Source port of a hypothetical connection. Other ports may hash to other backends. */
 const ANY_PORT = 50_000;
 
 /**
- * Five-tuple of a connection that is only asked about. Without `source` the client is nowhere: no security rule for a
- * prefix other than 0.0.0.0/0 and ::/0 applies to it.
+ * Five-tuple of a hypothetical connection. Without `source` the client is a documentation address, which in practice
+ * only security rules for 0.0.0.0/0 and ::/0 match.
  */
 export const askedFlow = (service: Service, source: string | null = null): Flow => ({
   ...service,
@@ -69,7 +69,7 @@ export const askedFlow = (service: Service, source: string | null = null): Flow 
   sourcePort: ANY_PORT,
 });
 
-/** Five-tuple of a test connection; null: the machine did not send a packet. */
+/** Five-tuple of a test connection; null: this machine did not send a packet. */
 export function flowOf(service: Service, { source, sourcePort }: Trial): Flow | null {
   const address = parseIpAddress(source);
   if (address === null || sourcePort === 0 || address.includes(":") !== service.destination.includes(":")) return null;

@@ -1,4 +1,4 @@
-/** Result of `ananta scope` for people and for programs. */
+/** Formats the result of `ananta scope` as text and as a JSON or YAML document. */
 import { createTable, indent, type Paint, renderFields } from "../terminal/table.js";
 import { stateCell } from "../terminal/style.js";
 import type { ServiceFacts } from "./facts.js";
@@ -15,9 +15,7 @@ export interface ScopeResult {
   /** Records of test connections to agentless members. */
   readonly carried?: readonly FlowRecord[];
   readonly diagnosis: Diagnosis;
-  /**
-   * Connections that led back to this machine, so that its host dropped them. Null: it is no member, or none failed.
-   */
+  /** Hairpin connections that this machine's host dropped. Null: this machine is no member, or none failed. */
   readonly hairpinsDropped: number | null;
 }
 

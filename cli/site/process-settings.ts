@@ -1,6 +1,6 @@
 /**
- * Settings files of a site's processes. Values come, later ones first, from the site itself, from the settings of the
- * role (`managers`, `muxes`, `hosts`) and from those of the server (`manager`, `mux`, `host`).
+ * Settings files of a site's processes. Values come from the site itself, the settings of the role (`managers`,
+ * `muxes`, `hosts`) and those of the server (`manager`, `mux`, `host`). Later sources override earlier ones.
  */
 import type { z } from "zod";
 import { agentSettings } from "../../agent/settings.js";
@@ -23,7 +23,7 @@ interface RoleFacts {
   readonly group: "managers" | "muxes" | "hosts";
   /** Port on loopback for metrics and health. */
   readonly opsPort: number;
-  /** Settings that follow from the rest of the site. Nobody may write them. */
+  /** Settings that are derived from the rest of the site file, which must not set them directly. */
   readonly derived: readonly string[];
 }
 
@@ -64,7 +64,7 @@ const endpoint = ({ address }: Server, port: number): string => endpointText(add
 export const managerAddresses = (site: Site): readonly string[] =>
   managersOf(site).map((manager) => endpoint(manager, API_PORT));
 
-/** Routers that have this MUX as a neighbour: those that list it, and those that list none. */
+/** The MUX's BGP peers: routers that list it in `muxes`, and routers without that field. */
 export const routersOf = (site: Site, mux: Server): readonly Router[] =>
   site.routers.filter(({ muxes }) => muxes === undefined || muxes.includes(mux.name));
 
@@ -86,7 +86,7 @@ export function settingsOf(site: Site, server: Server, role: Role): Settings {
       raftAddress: endpoint(manager, RAFT_PORT),
       apiAddress: endpoint(manager, API_PORT),
     }));
-    // A restored cluster begins in an empty folder, so that the data before the restore stay.
+    // A restored cluster starts in a new folder, so that the data from before the restore is kept.
     const dataFolder = `/var/lib/ananta/manager${site.clusterEpoch === 1 ? "" : `-${site.clusterEpoch}`}`;
     const derived = { nodeId: server.nodeId, ...common, clusterEpoch: site.clusterEpoch, dataFolder, replicas };
     // Without TLS on every connection, only this setting lets a Manager listen beyond loopback.

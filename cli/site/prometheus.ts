@@ -11,7 +11,7 @@ interface Target {
   readonly address: string;
 }
 
-/** One target for each process. A spare runs no Manager. */
+/** Returns one scrape target per process. A spare server (manager role, node id 0) runs no Manager. */
 export const targetsOf = (servers: readonly ananta.v1.Server[]): readonly Target[] =>
   ROLES.flatMap((role) =>
     servers

@@ -102,7 +102,7 @@ const serverFolderOf = (role: Role, settings: Settings): string | undefined =>
     (folder) => folder === settings["serverFolder"],
   );
 
-/** The server's own Manager is asked first. On a server that has joined its site, `ananta` needs no options. */
+/** Backup unit and timer. The local Manager is tried first. A joined server needs no connection options. */
 function backupFiles(site: Site, server: Server, settings: Settings): readonly RenderedFile[] {
   const { schedule, keep, folder } = site.backups;
   const own = managerAddresses({ ...site, servers: [server] });

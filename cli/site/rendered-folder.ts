@@ -14,7 +14,7 @@ export interface FileChange {
   readonly path: string;
   /** `leftover`: an earlier run wrote the file, and the site no longer has it. */
   readonly kind: "new" | "changed" | "leftover";
-  /** True: its present content is not that of an earlier run. */
+  /** True if the file was edited by hand: its content differs from what the last run wrote. */
   readonly isEdited: boolean;
 }
 
@@ -60,7 +60,7 @@ export async function writeRendered(
   if ((await textOf(join(folder, LIST), files)) !== list) await files.write(join(folder, LIST), list);
 }
 
-/** Paths that lead out of the folder are not from this program. */
+/** Parses `rendered.sha256`. Ignores paths outside the folder, which this program never writes. */
 const parseList = (text: string): ReadonlyMap<string, string> =>
   new Map(
     [...text.matchAll(/^([0-9a-f]{64}) {2}([^/].*)$/gm)]

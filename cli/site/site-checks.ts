@@ -11,7 +11,7 @@ const MANAGERS_MAX = 9;
 
 type Complain = (keys: readonly PathKey[], message: string) => void;
 
-/** Returns all problems, at most one for each place. */
+/** Returns all problems, at most one per field. */
 export function checkSite(site: Site): readonly Problem[] {
   const found = new Map<string, Problem>();
   const complain: Complain = (keys, message) => {
@@ -23,7 +23,7 @@ export function checkSite(site: Site): readonly Problem[] {
   checkRouters(site, complain);
   site.servers.forEach((server, at) => checkServer(site, server, ["servers", at], complain));
   if (found.size > 0) return [...found.values()];
-  // Settings are complete only when everything before is right.
+  // Process settings can be derived only from a site that has passed the checks above.
   site.servers.forEach((server, at) => {
     for (const role of server.roles) {
       for (const problem of settingProblems(site, server, at, role)) {

@@ -1,6 +1,6 @@
 /**
- * systemd units of a site's processes. Each process has only the capabilities that its role needs. It reports its start
- * and its life to systemd (`lib/runtime/supervisor.ts`), which restarts it when it fails or hangs.
+ * systemd units of a site's processes. Each process has only the capabilities that its role needs. It reports readiness
+ * and liveness to systemd (`lib/runtime/supervisor.ts`), which restarts it when it fails or hangs.
  */
 import { unitArgument, unitWord } from "../../lib/core/quoting.js";
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";
@@ -26,11 +26,11 @@ interface RoleService {
   readonly title: string;
   readonly capabilities: readonly string[];
   readonly families: readonly string[];
-  /** Lines for what only this role does. */
+  /** Extra lines for the [Service] section of this role. */
   readonly lines: readonly string[];
 }
 
-/** For processes that only use files and connections. V8 protects its code by memory keys. */
+/** Restrictions for processes that use only files and sockets. V8 needs @pkey (memory protection keys). */
 const CALLS_ONLY = [
   "PrivateDevices=yes",
   "RestrictRealtime=yes",
@@ -39,11 +39,11 @@ const CALLS_ONLY = [
   "SystemCallErrorNumber=EPERM",
 ];
 
-/** Both use a tap device, and set properties of their own interfaces in /proc/sys. */
+/** For MUX and Host Agent, which use a tap device and set sysctls of their own interfaces. */
 const NETWORK_LINES = [
   "DevicePolicy=closed",
   "DeviceAllow=/dev/net/tun rw",
-  // With their capabilities, these calls would reach the files and processes of other users.
+  // With the units' capabilities, these system calls could access files and processes of other users.
   "SystemCallFilter=~@mount @debug @swap fanotify_init open_by_handle_at process_vm_readv process_vm_writev",
   "SystemCallErrorNumber=EPERM",
 ];
@@ -54,7 +54,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
     capabilities: [],
     families: SERVICE_FAMILIES,
     lines: [
-      // libuv's four threads would wait for the log's disk together.
+      // Disk I/O of the Raft log could block all four of libuv's default threads.
       "Environment=UV_THREADPOOL_SIZE=8",
       // The first start of a replica finds ANANTA_BOOTSTRAP=true or ANANTA_JOIN=true here; later ones must not.
       "EnvironmentFile=-/etc/ananta/first-start.env",
@@ -67,7 +67,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
     title: "MUX",
     capabilities: MUX_CAPABILITIES,
     families: [...SERVICE_FAMILIES, "AF_PACKET"],
-    // The process that keeps the routes of VIPs, and the thread for BFD, raise their own priority.
+    // The process that maintains the VIPs' routes, and the BFD thread, raise their own priority.
     lines: [...NETWORK_LINES, "LimitNICE=-10", "LimitRTPRIO=1"],
   },
   host: {
@@ -76,7 +76,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
     families: [...SERVICE_FAMILIES, "AF_PACKET"],
     lines: [
       "ExecReload=/bin/kill -HUP $MAINPID",
-      // After SIGTERM the MUXes wait 10 s for the next agent. When the server shuts down, none comes.
+      // After SIGTERM, MUXes wait 10 s for the agent to restart. A stop sends SIGINT, as no restart follows.
       "KillSignal=SIGINT",
       "RestartKillSignal=SIGTERM",
       ...NETWORK_LINES,
@@ -86,8 +86,8 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
 };
 
 /**
- * Protects a process from the service that overloads its server. That keeps at least a fifth of the processors, also
- * against commands of health checks, which share the weight.
+ * Protects a process when a backend service overloads its server. The process keeps at least a fifth of the CPU time,
+ * even against health check commands, which share its CPU weight.
  */
 const PRIORITY = ["Nice=-10", "CPUWeight=400", "MemorySwapMax=0", "OOMScoreAdjust=-900"];
 
@@ -114,7 +114,7 @@ const unit = (sections: Readonly<Record<string, readonly string[]>>): string =>
     .map(([name, lines]) => `[${name}]\n${lines.join("\n")}\n`)
     .join("\n");
 
-/** The folder of a service's data. systemd makes it if it can, and then takes no quotes, backslashes or colons. */
+/** Makes a data folder writable. StateDirectory also creates it, but allows no quotes, backslashes or colons. */
 const dataLines = (folder: string): readonly string[] =>
   folder.startsWith(STATE) && !/["'\\:]/.test(folder)
     ? [`StateDirectory=${unitWord(folder.slice(STATE.length))}`, "StateDirectoryMode=0700"]
@@ -130,11 +130,11 @@ export interface ServiceOptions {
   readonly dataFolder: string | null;
   /** True if the process may listen at ports below 1024, as for DNS. */
   readonly hasLowPort?: boolean;
-  /** True if the process runs commands as other users, and ends them. */
+  /** True if the process runs commands as other users, and must be able to kill them. */
   readonly switchesUser?: boolean;
   /** Folder in which the process renews its certificates. */
   readonly serverFolder?: string | undefined;
-  /** Paths that its settings name, if each role has a user of its own. */
+  /** Paths in /etc/ananta that the process must read. Undefined: all roles share one user. */
   readonly ownPaths?: readonly string[] | undefined;
 }
 
@@ -153,7 +153,7 @@ export function serviceUnit(options: ServiceOptions): string {
       `Description=Ananta ${title} ${name}`,
       "Wants=network-online.target",
       "After=network-online.target",
-      // Never give up: the reason may be another server.
+      // Restart without limit: the cause of a failure may be on another server.
       "StartLimitIntervalSec=0",
     ],
     Service: [
@@ -168,7 +168,7 @@ export function serviceUnit(options: ServiceOptions): string {
       // Exit code 0 means that the process was asked to end, every other one that it failed.
       "Restart=on-failure",
       "RestartSec=1",
-      // A restart does not help a process that is only slow, and the kernel forwards meanwhile.
+      // Long, because a restart does not help a process that is only slow, and eBPF keeps forwarding meanwhile.
       "WatchdogSec=2min",
       ...PRIORITY,
       "TimeoutStartSec=5min",
@@ -186,7 +186,7 @@ export function serviceUnit(options: ServiceOptions): string {
 
 export interface BackupOptions {
   readonly folder: string;
-  /** Number of files that stay. */
+  /** Number of backups to keep. */
   readonly keep: number;
   /** Arguments of `ananta` that say how to reach the Managers, each after a space. */
   readonly connection: string;

@@ -10,7 +10,7 @@ const FOLDER = "/etc/ananta";
 
 export const userOf = (role: Role): string => (role === "manager" ? USER : `${USER}-${ROLE_FACTS[role].program}`);
 
-/** For systemd-sysusers. */
+/** Returns the contents of the sysusers.d file that creates the users. */
 export const usersFile = (areSeparate: boolean): string =>
   (areSeparate ? ROLES.map(userOf) : [USER]).map((user) => `u ${user} - "Ananta" /var/lib/ananta\n`).join("");
 
@@ -27,8 +27,8 @@ const parentsOf = (path: string): readonly string[] =>
 const wordsOf = (paths: readonly string[]): string => [...new Set(paths)].map(unitArgument).join(" ");
 
 /**
- * Lines of a unit that let its user read copied files, which belong to root. With `paths` it gets only those, and may
- * change none: root makes units from the settings. The process itself reports a missing file.
+ * Unit lines that let `user` read root-owned files in /etc/ananta. With `paths`, the user gets only those, read-only,
+ * because root generates units from the settings. Failures are then ignored: the process reports a missing file.
  */
 export function ownershipLines(user: string, paths: readonly string[] | undefined): readonly string[] {
   if (paths === undefined) return [`ExecStartPre=+/bin/chown -R ${user}: ${FOLDER}`];

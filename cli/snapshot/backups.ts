@@ -1,6 +1,4 @@
-/**
- * Files of `ananta cluster snapshot backup`. Their names have the time at which they were begun, so they sort by age.
- */
+/** Files of `ananta cluster snapshot backup`. Their names contain the start time, so they sort by age. */
 import { join } from "node:path";
 import { isCompleteSnapshotFile } from "../../manager/raft/index.js";
 import type { Disk } from "../../lib/runtime/env.js";

@@ -8,14 +8,14 @@ import { configOf, type ManagerSettings } from "../../manager/settings.js";
 import { readStoppedReplica } from "../../manager/stopped-replica.js";
 import { failed } from "../certs/files.js";
 
-/** Checks every byte of a snapshot file. */
+/** Verifies a whole snapshot file, and returns its metadata. */
 export async function snapshotFacts(disk: Disk, path: string): Promise<SnapshotFileFacts> {
   const file = await readSnapshotFile(disk, path);
   await file.close();
   return file.facts;
 }
 
-/** All replicas in the settings become voters. */
+/** Creates the replica's data folder from a snapshot file. All replicas in the settings become voters. */
 export async function restoreReplica(disk: Disk, path: string, settings: ManagerSettings): Promise<SnapshotFileFacts> {
   const { clusterId, clusterEpoch, dataFolder: folder, replicas } = settings;
   const file = await readSnapshotFile(disk, path);
@@ -30,8 +30,8 @@ export async function restoreReplica(disk: Disk, path: string, settings: Manager
 }
 
 /**
- * Restores from the folder of a stopped replica. It reads a copy, because opening a store writes files, and the replica
- * could not use those of root.
+ * Restores from the folder of a stopped replica. Reads a copy, because opening a store creates files, and the replica
+ * could not use files that root owns.
  */
 export async function succeedReplica(
   env: Pick<Env, "disk" | "clock">,

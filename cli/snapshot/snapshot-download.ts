@@ -64,10 +64,7 @@ interface Patience {
   readonly nextPartMs: number;
 }
 
-/**
- * Messages of a stream, one by one, read as fast as the file is written. Throws DEADLINE_EXCEEDED when the next one
- * does not arrive in time.
- */
+/** Yields the data of each message. Throws DEADLINE_EXCEEDED when the next message does not arrive in time. */
 async function* partsOf(
   stream: Parts,
   { clock, endpoint, firstPartMs, nextPartMs }: Patience,

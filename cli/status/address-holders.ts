@@ -15,7 +15,7 @@ export interface Holder {
   readonly reason: string;
 }
 
-/** The latest move first. An address has two holders while they do not hear each other. */
+/** Returns the holders, newest first. An address has two while their MUXes cannot reach each other. */
 export const holdersOf = ({ muxes }: Pick<ClusterView, "muxes">): readonly Holder[] =>
   muxes
     .flatMap(({ mux }) =>
@@ -43,7 +43,7 @@ export function holderLines(view: Pick<ClusterView, "muxes">, isWide: boolean): 
   return all.length === 0 ? "" : `\nAddresses:\n${lines.join("")}`;
 }
 
-/** Adds the servers with the only MUX of some VIP's network to those that traffic needs. */
+/** Adds to the single points of failure each server whose MUX is the only one that can announce some VIP. */
 export const withSoleMuxes = (survival: Survival, { leader }: ClusterView): Survival => ({
   ...survival,
   traffic: survival.traffic && [...new Set([...survival.traffic, ...(leader?.answer?.soleMuxes ?? [])])],

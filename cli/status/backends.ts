@@ -12,7 +12,7 @@ export interface Backends {
   readonly hosts: readonly string[];
 }
 
-/** Needs no majority. VIPs that are switched off are left out. Null: the objects cannot be read. */
+/** Lists the hosts of each pool of each enabled VIP. Needs no quorum. Null: the objects cannot be read. */
 export async function backendsOf(client: Client, endpoint: string | undefined): Promise<readonly Backends[] | null> {
   const first = Math.max(0, client.endpoints.indexOf(endpoint ?? ""));
   const all = async (kind: string) =>

@@ -2,11 +2,11 @@
 import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./cluster-rows.js";
 
 const DAY_MS = 86_400_000;
-/** Time in days before the end of a certificate from which on `ananta status` warns. */
+/** `ananta status` warns of a certificate that expires within this many days. */
 const WARNING_DAYS = 14;
 /**
- * Part of its lifetime that a certificate must have left at most, too. Authorities of short-lived certificates renew
- * them earlier: SPIRE with half left, cert-manager with a third.
+ * The warning also requires that less than this fraction of the lifetime remains. Issuers of short-lived certificates
+ * renew them before that: SPIRE with half left, cert-manager with a third.
  */
 export const WARNING_PART = 1 / 4;
 /** Maximum number of certificates that are named. */
@@ -30,7 +30,7 @@ export function expiringCertificates(
   },
   nowMs: number,
 ): readonly string[] {
-  // Only replicas with a stream of a host know its certificate.
+  // Only replicas that a host is connected to report its certificate.
   const reported = new Map(
     reportedHosts(replicas).map((host) => [`${host.name} ${host.certificateExpiresAtMs}`, host]),
   );

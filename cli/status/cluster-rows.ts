@@ -3,28 +3,28 @@ import type { ReplicaStatus } from "../../lib/client/client.js";
 import type { ananta } from "../../proto/gen/wire.js";
 
 export interface ReplicaRow {
-  /** Null: it did not answer, and no other replica knows the address. */
+  /** Null: the replica did not answer, and no other replica lists its address. */
   readonly nodeId: number | null;
   readonly address: string;
   /** "leader", "follower", "candidate" and so on, or "unreachable". */
   readonly state: string;
-  /** "voter", "learner" or "leaving", as the newest answer says; "none" when it is not a member. */
+  /** "voter", "learner" or "leaving", per the most up-to-date replica; "none": not in the Raft membership. */
   readonly membership: string;
   readonly answer: ReplicaStatus | null;
-  /** Reason why it does not answer or does not vote; otherwise "". */
+  /** Reason why the replica does not answer or does not vote; otherwise "". */
   readonly note: string;
 }
 
 export interface MuxRow {
   /** Index and counters from the replica with the newest data. */
   readonly mux: ananta.v1.MuxStatus;
-  /** Node ids of the replicas that hold a stream of it. */
+  /** Node ids of the replicas that the MUX is connected to. */
   readonly connectedTo: readonly number[];
 }
 
 export interface HostRow {
   readonly host: ananta.v1.HostStatus;
-  /** Node ids of the replicas that hold a stream of it. */
+  /** Node ids of the replicas that the host is connected to. */
   readonly connectedTo: readonly number[];
 }
 

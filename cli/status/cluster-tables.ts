@@ -10,7 +10,7 @@ import { stateCell } from "../terminal/style.js";
 import type { Cell } from "../terminal/table.js";
 import { ananta } from "../../proto/gen/wire.js";
 
-/** Kind of row: its name, columns and document. */
+/** One replica, MUX or host: its name, its table cells, and its JSON or YAML document. */
 export interface Listing {
   readonly name: string;
   readonly cells: readonly Cell[];
@@ -111,7 +111,7 @@ const muxState = ({ state, drain }: MuxRow["mux"]): Cell => (drain ? `${state},d
 
 function muxListing({ mux, connectedTo }: MuxRow): Listing {
   const counters = mux.counters ?? new ananta.v1.MuxCounters();
-  // Without a stream to a replica that answered, the counters of a MUX are unknown, not zero.
+  // If the MUX is connected to no replica that answered, its counters are unknown, not zero.
   const known = (count: number): Cell => (mux.counters ? count : "-");
   const drops = Object.values(counters.drops).reduce((sum, count) => sum + count, 0);
   const renewed = mux.renewedMsAgo ?? null;
@@ -151,7 +151,7 @@ function muxListing({ mux, connectedTo }: MuxRow): Listing {
         index: mux.index,
         renewedMsAgo: renewed,
         connectedToReplicas: connectedTo,
-        // Null: no replica that answered has a stream of this MUX.
+        // Null: the MUX is connected to no replica that answered.
         counters: mux.counters
           ? {
               packets: counters.packets,

@@ -65,9 +65,9 @@ function ofNewestEpoch(surveys: readonly Survey[]): readonly Survey[] {
   });
 }
 
-/** Only a leader declares a MUX lost. Without one, a MUX that no replica hears may run or not. */
+/** Only a leader declares a MUX lost. Without a leader, a "live" MUX that seems disconnected is "unknown". */
 function unconfirmed(row: MuxRow, surveys: readonly Survey[]): MuxRow {
-  // The stream of a server that has lost its power stays open for up to 15 s.
+  // A MUX's stream stays open for up to 15 s after a power loss, so also check the replica on its server.
   const beside = surveys.filter(({ endpoint }) => endpoint.startsWith(`${row.mux.address}:`));
   const isSilent = beside.length > 0 && beside.every(({ error }) => error !== null && error.facts["refused"] !== true);
   if (row.mux.state !== "live" || (row.connectedTo.length > 0 && !isSilent)) return row;
@@ -81,13 +81,13 @@ const hasNoState = ({ featureLevel, featureLevelMax }: ReplicaStatus): boolean =
 /** Builds that do not report a feature level have the first one. */
 const levelOf = (answered: number): number => answered || FEATURE_LEVEL_FIRST;
 
-/** Members that answer but whose build does not support the level. */
+/** Returns the Raft members that answer but whose build does not support the feature level. */
 export const withoutLevel = (view: ClusterView, level: number): readonly ReplicaRow[] =>
   view.replicas.filter(
     ({ membership, answer }) => membership !== "none" && answer !== null && levelOf(answer.featureLevelMax) < level,
   );
 
-/** Highest level that the builds of all members that answer support. */
+/** Highest feature level that all responding Raft members support. */
 export const commonLevel = ({ replicas }: ClusterView): number =>
   Math.min(
     ...replicas.flatMap(({ membership, answer }) =>
@@ -147,8 +147,8 @@ function membershipRoles(surveys: readonly Survey[]): ReadonlyMap<number, string
 }
 
 /**
- * Combines the replicas' reports about MUXes. A MUX sends its counters and index to the replica that it follows; the
- * others know less.
+ * Combines the replicas' reports about MUXes. A MUX sends its counters and index to the replica it is connected to; the
+ * other replicas have older values.
  */
 function muxRows(muxes: readonly ananta.v1.MuxStatus[], replicas: readonly ReplicaRow[]): readonly MuxRow[] {
   return sortedByName(muxes).map((mux) => {
@@ -168,7 +168,7 @@ function muxRows(muxes: readonly ananta.v1.MuxStatus[], replicas: readonly Repli
 
 type Counters = ananta.v1.MuxCounters | null | undefined;
 
-/** A replica that a MUX has left keeps its last counters. Builds without `readAtMs` are compared by their packets. */
+/** Compares by read time, or by packets for older builds: a MUX's former replica keeps its stale counters. */
 const isNewer = (one: Counters, other: Counters): boolean =>
   ((one?.readAtMs ?? 0) - (other?.readAtMs ?? 0) || (one?.packets ?? -1) - (other?.packets ?? -1)) > 0;
 
@@ -186,7 +186,7 @@ function compareNames(a: string, b: string): number {
   return Number(first > second) - Number(first < second);
 }
 
-/** Only replicas with a stream of the host know it. */
+/** The host's backends that lack SNAT ports. Only replicas that the host is connected to report them. */
 function portShortagesOf({ name }: ananta.v1.HostStatus, replicas: readonly ReplicaRow[]): ananta.v1.PortShortage[] {
   const known = reportedHosts(replicas).find((seen) => seen.name === name && seen.withoutPorts.length > 0);
   if (known === undefined) return [];
@@ -202,7 +202,7 @@ function portWarningsOf({ name }: ananta.v1.HostStatus, replicas: readonly Repli
   return reportedHosts(replicas).find((seen) => seen.name === name && seen.portWarnings.length > 0)?.portWarnings ?? [];
 }
 
-/** Expiry of the certificate by host, of those that a replica knows. Only replicas with a stream of the host do. */
+/** Certificate expiry by host name. Only replicas that a host is connected to report it. */
 function certificateExpiries(replicas: readonly ReplicaRow[]): ReadonlyMap<string, number> {
   const known = new Map<string, number>();
   for (const { name, certificateExpiresAtMs } of reportedHosts(replicas))
@@ -210,7 +210,7 @@ function certificateExpiries(replicas: readonly ReplicaRow[]): ReadonlyMap<strin
   return known;
 }
 
-/** Newest counters by host. Only replicas with a stream of the host have them, and only if they were requested. */
+/** Newest counters by host name. Only replicas that a host is connected to report them, on request. */
 function hostCounters(replicas: readonly ReplicaRow[]): ReadonlyMap<string, ananta.v1.HostCounters> {
   const newest = new Map<string, ananta.v1.HostCounters>();
   for (const { name, counters } of reportedHosts(replicas))
@@ -290,10 +290,10 @@ function backendProblems(hosts: readonly HostRow[]): readonly string[] {
  */
 export function muxProblem({ mux, connectedTo }: MuxRow, allAnswer: boolean): readonly string[] {
   const name = mux.name;
-  // Draining tells that a MUX may be off, for maintenance or for good.
+  // A drained MUX may be off on purpose, so its loss is not a problem.
   if (mux.state === "lost") return mux.drain ? [] : [`MUX ${name} is lost; if it will not come back, drain it`];
   if (mux.state !== "live") return [];
-  // Only when all replicas answer is it certain that no replica has a stream of this MUX.
+  // Only when all replicas answer is it certain that the MUX is connected to none.
   if (allAnswer && connectedTo.length === 0)
     return [`MUX ${name} holds a lease but is connected to no replica: it will be lost when the lease runs out`];
   const lateMs = mux.renewedMsAgo ?? 0;

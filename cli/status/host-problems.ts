@@ -14,7 +14,7 @@ const lateText = (state: string): string =>
     ? `${LATE_AGENTS[state] ?? `agent is ${state}`}; the kernel serves without health checks and changes, and begins outbound flows only in the first 100 s`
     : "";
 
-/** Returns the most exact of the host's faults, without its name; "": it has none. */
+/** Returns the most specific of the host's faults, without the host's name; "": it has none. */
 export const hostFault = ({ problem, unreached, silent, lateAgent }: HostRow["host"]): string =>
   (problem ? `host cannot forward: ${problem}` : "") || unreached || silent || lateText(lateAgent);
 

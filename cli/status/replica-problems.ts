@@ -2,7 +2,7 @@
 import { formatDuration } from "../terminal/durations.js";
 import type { ReplicaRow } from "./cluster-rows.js";
 
-/** Time in ms from which a wait is reported. A busy server may need less for a write. */
+/** Minimum duration in ms of a stall that is reported. Shorter ones can be slow writes on a busy server. */
 const STALL_MS = 3_000;
 
 /** Time in ms for which the replica has stored no entry although it answers the leader; 0: not worth a report. */
@@ -11,7 +11,7 @@ function stalledMsOf({ nodeId }: ReplicaRow, leader: ReplicaRow | null): number 
   return stalledMs < STALL_MS ? 0 : stalledMs;
 }
 
-/** Voters on which a commit can count. */
+/** Voters that can help to commit: they answer, vote and store log entries. */
 export const workingVoters = (replicas: readonly ReplicaRow[], leader: ReplicaRow | null): readonly ReplicaRow[] =>
   replicas.filter(
     (row) => row.membership === "voter" && row.answer?.notVoting === "" && stalledMsOf(row, leader) === 0,

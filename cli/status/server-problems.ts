@@ -1,4 +1,4 @@
-/** Problems that only a site of `ananta init` has, and the commands that mend them. */
+/** Problems that only a site of `ananta init` has, and the commands that fix them. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import type { ananta } from "../../proto/gen/wire.js";
@@ -31,11 +31,11 @@ export function withProblems(view: ClusterView, problems: readonly string[]): Cl
   };
 }
 
-/** MUX and Host Agent follow their interface by themselves, so they show the new address. */
+/** Detects a server whose IP address has changed: its MUX and Host Agent already report the new address. */
 function movedText({ name, address, leaving }: ananta.v1.Server, { muxes, hosts }: ClusterView): readonly string[] {
   const mux = muxes.find((row) => row.mux.name === name && row.connectedTo.length > 0)?.mux;
   const dips = hosts.find((row) => row.host.name === name && row.connectedTo.length > 0)?.host.dips ?? [];
-  // An operator may have given the MUX or the host other addresses, but then not both the same one.
+  // Require that MUX and host agree on the new address: an operator may have configured either differently.
   if (leaving || mux === undefined || dips.includes(address) || !dips.includes(mux.address)) return [];
   return [`server ${name} has joined as ${address}, and is at ${mux.address} now; run there: ananta readdress`];
 }

@@ -1,6 +1,6 @@
 /**
- * [pure] Losses of one server that the site would not survive, as it is now. Traffic needs a MUX that announces, also
- * without Managers, and a backend in each pool. Changes need a majority of the voters.
+ * [pure] Finds the site's current single points of failure. Traffic needs a MUX that announces routes and a backend in
+ * each pool, but no Manager. Configuration changes need a majority of the voters.
  */
 import { listed } from "../../lib/core/listed.js";
 import type { Backends } from "./backends.js";
@@ -63,7 +63,7 @@ function neededForChanges(view: ClusterView): readonly string[] | null {
   return neededOf(working, voters.length);
 }
 
-/** `working` has the server of each voter that works. */
+/** Servers whose loss alone breaks the quorum; null: there is no quorum. `working`: each working voter's server. */
 function neededOf(working: readonly string[], voterCount: number): readonly string[] | null {
   const isMajority = (count: number): boolean => count * 2 > voterCount;
   if (!isMajority(working.length)) return null;

@@ -14,7 +14,7 @@ export function parseDuration(text: string, where: string): number {
   throw new UsageError(`${where}: "${text}" is too long; use at most 596h`);
 }
 
-/** Like `parseDuration`, for a period in the past or future that nobody waits for. */
+/** Like `parseDuration`, but without its upper limit: for periods that never go into a timer. */
 export function parsePeriod(text: string, where: string): number {
   const match = /^([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)?$/.exec(text.trim());
   const ms = Number(match?.[1] ?? 0) * (UNITS_MS[match?.[2] ?? "s"] ?? 0);

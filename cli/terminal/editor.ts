@@ -8,12 +8,12 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { failed } from "../certs/files.js";
 import type { Draft, Shell } from "./shell.js";
 
-/** The administrator's choice on Debian, whose servers may have no vi. */
+/** The system's default editor on Debian, where vi may not be installed. */
 const DEBIAN_EDITOR = "/usr/bin/editor";
 
 export async function runEditor(variables: Shell["variables"], name: string, text: string): Promise<Draft> {
   const editor = variables["VISUAL"] || variables["EDITOR"] || (existsSync(DEBIAN_EDITOR) ? DEBIAN_EDITOR : "vi");
-  // Only its owner may enter it.
+  // mkdtemp creates the folder with mode 0700, so other users cannot read the draft.
   const folder = await mkdtemp(join(tmpdir(), "ananta-edit-")).catch((caught: unknown) =>
     Promise.reject(failed("write to", tmpdir(), caught)),
   );

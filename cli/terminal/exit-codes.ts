@@ -22,7 +22,7 @@ export const EXIT = {
 /** Exit codes of `ananta scope` for its three answers. Errors have the codes above. */
 export const SCOPE_EXIT = { "L4 OK": 0, "LB configuration": 1, "behind the backend": 2 } as const;
 
-/** Exit code of `ananta dip sockets` if the sockets are unknown. Missing ones have `unhealthy`. */
+/** Exit code of `ananta dip sockets` if the sockets cannot be listed. A missing socket gives `unhealthy`. */
 export const SOCKETS_UNKNOWN_EXIT = 2;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];

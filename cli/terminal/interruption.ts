@@ -1,4 +1,4 @@
-/** Ends the writing of a file at Ctrl-C, so that no part of it stays under the name of the whole. */
+/** Aborts the writing of a file at Ctrl-C, so that no partial file is left behind. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { OUTPUT_LOST } from "./shell.js";
 
@@ -15,7 +15,7 @@ export async function* untilInterrupted<Part>(parts: AsyncIterable<Part>, signal
     signal.addEventListener("abort", end, { once: true });
     end();
   });
-  interruption.catch(() => undefined); // nobody may be waiting at that moment
+  interruption.catch(() => undefined); // avoids an unhandled rejection while nothing awaits it
   for (;;) {
     const next = await Promise.race([interruption, source.next()]);
     if (next.done === true) return;

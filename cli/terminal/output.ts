@@ -30,7 +30,7 @@ export function listDocument(items: readonly Document[], read: ReadAt | null, st
 
 export function serialize(document: Document, format: "json" | "yaml"): string {
   if (format === "json") return `${JSON.stringify(document, null, 2)}\n`;
-  // YAML 1.1 readers take no, on and 2026-05-01 for types other than text, so such words are quoted.
+  // YAML 1.1 parsers read no, on and 2026-05-01 as booleans and dates, so these strings are quoted.
   return stringify(document, { lineWidth: 0, aliasDuplicateObjects: false, compat: "yaml-1.1" });
 }
 

@@ -1,6 +1,4 @@
-/**
- * Access of commands to their machine: files, terminal, environment. `main.ts` has the real one, tests have their own.
- */
+/** The commands' access to files, terminal and environment. `main.ts` implements it; tests use fakes. */
 import type { Env, Network } from "../../lib/runtime/env.js";
 import type { Visitor } from "../../sandbox/visitor.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
@@ -17,7 +15,7 @@ export interface Shell {
   readonly joinedServer?: () => JoinedServer | null;
   /** Test traffic to services. */
   readonly services: ServiceClient;
-  /** Joins the built-in network of `npm start` as one more machine. `portBase`: its first port. */
+  /** Joins the simulated network of `npm start` as a client. `portBase`: the first port of that network. */
   joinNetwork(portBase: number): Promise<Visitor>;
   /** Environment variables. */
   readonly variables: Readonly<Record<string, string | undefined>>;
@@ -28,7 +26,7 @@ export interface Shell {
   readonly files: Files;
   /** Opens the text in the user's editor, as a file of this name. Resolves when the editor has ended. */
   edit(name: string, text: string): Promise<Draft>;
-  /** Asks for yes or no. Absent: nobody is at a terminal. */
+  /** Asks a yes/no question. Absent if the session is not interactive. */
   readonly confirm?: ((question: string) => Promise<boolean>) | undefined;
   /** Aborted by Ctrl-C, or with the reason `OUTPUT_LOST`. */
   readonly interrupted: AbortSignal;
@@ -40,7 +38,7 @@ export interface Shell {
 export interface JoinedServer {
   /** API addresses of the site's Managers. */
   readonly endpoints: readonly string[];
-  /** Says that the server has lost its address. */
+  /** Warning that the server no longer has the IP address with which it joined. */
   readonly warning?: string | null;
   /** Throws FAILED_PRECONDITION if the server has no operator's identity. */
   operator(): TlsSettings;
@@ -65,7 +63,7 @@ export interface Terminal {
   readonly isTty: boolean;
   /** Present width in characters. Undefined or 0: unknown. */
   readonly columns?: number | undefined;
-  /** Present height in lines, likewise. */
+  /** Current height in lines. Undefined or 0: unknown. */
   readonly rows?: number | undefined;
 }
 
@@ -76,6 +74,6 @@ export interface Files {
   manifestsIn(path: string): Promise<readonly string[] | null>;
   /** Replaces a file as a whole, and makes missing folders. */
   write(path: string, text: string): Promise<void>;
-  /** Removes a file, and folders that are empty without it. */
+  /** Removes a file, and any parent folders that become empty. */
   remove(path: string): Promise<void>;
 }

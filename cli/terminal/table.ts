@@ -7,11 +7,11 @@ export type Style = "good" | "bad" | "dim" | "bold";
 export type Cell = string | number | { readonly text: string; readonly style: Style };
 export interface Paint {
   (style: Style, text: string): string;
-  /** Width of the terminal in characters. Undefined or 0: it is none, or unknown. */
+  /** Width of the terminal in characters. Undefined or 0: unknown, or the output is not a terminal. */
   readonly columns?: number | undefined;
 }
 
-/** Operators write reasons as they like. Line ends and other control characters would break the table. */
+/** Cells may hold free text from operators. Newlines and other control characters would break the table. */
 const textOf = (cell: Cell): string => {
   const text = typeof cell === "object" ? cell.text : String(cell);
   return text === "" ? "<none>" : text.replaceAll(/\p{Cc}+/gu, " ");

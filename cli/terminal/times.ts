@@ -22,7 +22,7 @@ export function parsePastTime(text: string, nowMs: number, where: string): numbe
 /** Date.parse reads 30 February as a day of March. */
 function hasRealDay(text: string): boolean {
   const [, year, month, day] = (/^(\d{4})-(\d\d?)-(\d\d?)/.exec(text) ?? []).map(Number);
-  return year === undefined || new Date(Date.UTC(year, month! - 1, day)).getUTCDate() === day; // all three or none
+  return year === undefined || new Date(Date.UTC(year, month! - 1, day)).getUTCDate() === day; // set with `year`
 }
 
 export const timeText = (ms: number): string => new Date(ms).toISOString();

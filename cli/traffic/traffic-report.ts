@@ -1,4 +1,4 @@
-/** Traffic by VIP, member and client as `ananta top -o json` and the console have it. Unknown numbers are null. */
+/** Traffic by VIP, member and client as `ananta top -o json` and the console show it. Unknown numbers are null. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { listed } from "../../lib/core/listed.js";
@@ -22,7 +22,7 @@ export interface Flows {
 
 export interface CountedFlows extends Flows {
   readonly total: Counts | null;
-  /** Start of the newest Host Agent that has counted. */
+  /** Latest start time among the Host Agents that contribute to `total`; each counts from its own start. */
   readonly since: string | null;
   /** Number of hosts whose numbers are missing. */
   readonly missingHosts: number;
@@ -31,7 +31,7 @@ export interface CountedFlows extends Flows {
 export interface VipTraffic extends CountedFlows {
   /** Number of members by health. */
   readonly members: Readonly<Record<string, number>>;
-  /** Number of those that are "down" only because another member is the primary. Absent: none. */
+  /** Number of members that are "down" only because another member is the primary. Absent: none. */
   readonly standbys?: number;
 }
 
@@ -40,7 +40,7 @@ export interface MemberTraffic extends CountedFlows {
   readonly host: string;
   readonly health: string;
   readonly reason: string;
-  /** Present if it is "down" only because another member is the primary. */
+  /** Present if the member is "down" only because another member is the primary. */
   readonly standby?: true;
 }
 

@@ -24,7 +24,7 @@ function amountText(amount: number): string {
   return `${(amount / 1_000 ** power).toFixed(1)}${" kMGTP".charAt(power)}`;
 }
 
-/** "?" for an unknown number, and "+" behind one that lacks the part of some hosts. */
+/** Formats a number: "?" if it is unknown, and with "+" appended if some hosts are missing from it. */
 const amountCell = ({ missingHosts = 0 }: Row, amount: number | null | undefined): Cell =>
   amount === null || amount === undefined ? "?" : `${amountText(amount)}${missingHosts > 0 ? "+" : ""}`;
 
@@ -37,7 +37,7 @@ const marked = (name: string, { flows }: Flows): string => (flows === "outbound"
 
 const RATES = ["OPEN", "NEW/S", "PPS-IN", "PPS-OUT", "B/S-IN", "B/S-OUT", "RESETS/S"];
 
-/** Tables have a column for redispatched SYNs from the first one on. */
+/** True if any SYN was redispatched. Only then do the tables have a column for that. */
 const hasRedispatched = ({ vips }: TrafficReport): boolean => vips.some(({ total }) => (total?.redispatched ?? 0) > 0);
 
 export interface RateLayout {
@@ -89,7 +89,7 @@ function upCell({ members, standbys = 0 }: VipTraffic): Cell {
 
 const TOTALS = ["OPEN", "CONNECTIONS", "PACKETS-IN", "PACKETS-OUT", "BYTES-IN", "BYTES-OUT", "RESETS"];
 
-/** The section "Traffic" of a VIP or a pool. The rest of a description is worth showing without it. */
+/** The "Traffic" section of `describe` for a VIP or pool. Errors become text, so that the rest still prints. */
 export async function trafficSection(
   client: Client,
   { kind, tenant, name }: { readonly kind: string; readonly tenant: string; readonly name: string },

@@ -27,7 +27,7 @@ export class Chart {
   #rows;
   #plot = null;
 
-  /** `names`: of the lines. `least`: end of the axis when all values are small. */
+  /** `names`: one per line of the chart. `least`: minimum upper bound of the y axis. */
   constructor(id, names, format, least) {
     this.#place = document.getElementById(id);
     this.#legend = document.getElementById(`${id}-legend`);
@@ -62,7 +62,7 @@ export class Chart {
       write(node, (values[at] ?? null) === null ? "–" : this.#format(values[at]));
   }
 
-  /** Lines and axes have the colours of the page at the time when the chart is made. */
+  /** Recreates the chart after a change of colour scheme: colours are read only when it is created. */
   remake() {
     if (this.#plot === null) return;
     this.#plot.destroy();

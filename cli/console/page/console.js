@@ -1,6 +1,6 @@
 /**
- * The console's page: asks its server for data while it is visible, and passes the answers to the parts of the page. When
- * an answer fails or is late, the last one stays, with a note.
+ * Entry point of the console's page: polls the server while the page is visible, and passes the responses to the page's
+ * sections. When a request fails or is late, the last data stays on screen, with a warning.
  */
 import { element, keep, write } from "./elements.js";
 import { observe, showChanges } from "./events.js";
@@ -12,15 +12,15 @@ import { onTest, showPorts, showVips } from "./vips.js";
 const $ = (selector) => document.querySelector(selector);
 const KEY = "ananta-token";
 const PROBLEMS = 5;
-/** Time in ms after which a missing answer is noted. The server answers within 1 s, even if no Manager does. */
+/** Time in ms after which a missing response is reported. The server responds within 1 s, even without Managers. */
 const LATE_MS = 5_000;
 /** Reason why a list has no new data, by its name. */
 const outdated = new Map();
-/** Tenant and name of the VIP whose page is open; null: that of the site is. */
+/** Tenant and name of the VIP whose page is open; null: the site overview is open. */
 let openVip = null;
 let isLoggedIn = false;
 
-// The token stays in this tab, and leaves the address line, where others may read it.
+// Move the token to this tab's session storage: bystanders could read it in the address bar.
 if (/^#[0-9a-f]{16,}$/.test(location.hash)) {
   sessionStorage.setItem(KEY, location.hash.slice(1));
   history.replaceState(null, "", location.pathname);
@@ -56,7 +56,7 @@ function showPage() {
   $("#vip-page").hidden = !isLoggedIn || openVip === null;
 }
 
-/** Opens the page that the address names: "#vip/TENANT/NAME", or a part of the site's. */
+/** Opens the page that the URL fragment names: "#vip/TENANT/NAME", or a section of the site overview. */
 function navigate() {
   const [, tenant, name] = /^#vip\/([^/]+)\/([^/]+)$/.exec(location.hash) ?? [];
   const vip = name === undefined ? null : { tenant, name };
@@ -72,7 +72,7 @@ function navigate() {
   scrollTo(0, 0);
   $("#vip-name").focus({ preventScroll: true });
   const isOpen = () => openVip === vip;
-  // The answer about rates takes a second, over which they are measured.
+  // This request takes a second: the window over which rates are measured.
   follow("/api/vip", 1_000, showVip, showNoVip, { form: () => vip, isOpen, includesWait: true });
   const flowsForm = () => ({ ...vip, failed: $("#only-failed").checked });
   follow("/api/vip-flows", 3_000, showRecentFlows, showNoFlows, { form: flowsForm, isOpen });
@@ -122,7 +122,7 @@ function showHealth(state, text) {
   write(health, text);
 }
 
-/** The site stays as it was last seen. Of the Managers, nothing is known. */
+/** Marks the drawing of the site as stale, and clears the replicas and address holders. */
 function showNoCluster(reason) {
   showHealth("unhealthy", `no new data: ${reason}`);
   $("#replicas").replaceChildren();
@@ -131,8 +131,8 @@ function showNoCluster(reason) {
 }
 
 /**
- * Asks again and again while the page is visible, and until `isOpen` returns false. `failed` is called with the reason
- * why there is no answer. `form` returns the question. `includesWait`: the time for an answer is a part of `everyMs`.
+ * Polls `path` while the page is visible, until `isOpen` returns false. `failed` receives the reason for a failed or
+ * late request. `form` returns the request body. `includesWait`: the response time counts towards `everyMs`.
  */
 async function follow(path, everyMs, show, failed, { form, isOpen = () => true, includesWait = false } = {}) {
   while (isOpen()) {

@@ -1,6 +1,4 @@
-/**
- * Makes elements. Texts become text nodes and attributes only, never markup: names in them were chosen by users.
- */
+/** Creates DOM elements. Strings become text nodes and attributes, never markup: they contain user input. */
 export function element(tag, attributes = {}, ...children) {
   const made = document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
@@ -12,8 +10,8 @@ export function element(tag, attributes = {}, ...children) {
 }
 
 /**
- * Shows one element per item, in order. `make` creates the element of a new item. `update` shows the newest item in it,
- * so that focus and selection survive.
+ * Syncs the children of `parent` with `items`, by key. `make` creates the element for a new key. `update` refreshes an
+ * element in place, so that focus and selection survive.
  */
 export function keep(parent, items, keyOf, make, update = () => {}) {
   const before = new Map([...parent.children].map((child) => [child.dataset.key, child]));

@@ -20,7 +20,7 @@ function note(atMs, kind, name, state, text) {
 export function observe({ atMs, replicas, muxes, hosts }) {
   for (const { id, address, state } of replicas) {
     const name = id ?? address;
-    if (state.endsWith("candidate")) continue; // for some ms
+    if (state.endsWith("candidate")) continue; // lasts only a few ms
     note(atMs, "Manager", name, state, `Manager ${name} ${state === "leader" ? "leads now" : `is ${text(state)}`}`);
   }
   for (const { name, state } of muxes) note(atMs, "MUX", name, state, `MUX ${name} is ${state}`);

@@ -1,10 +1,10 @@
-/** The forms for `ananta scope` and `ananta flow why`. Their answers are those of the commands. */
+/** The forms for `ananta scope` and `ananta flow why`. They display the output of these commands. */
 const result = document.querySelector("#result");
 const scope = document.querySelector("#scope");
 
 let asked = 0;
 
-/** `ask`: sends a form to a path, and returns the answer. Only that to the newest question is shown. */
+/** `ask` posts a form to a path and returns the response. Only the latest request's response is shown. */
 export function useForms(ask) {
   for (const id of ["scope", "flow"]) {
     const form = document.getElementById(id);

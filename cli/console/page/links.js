@@ -17,7 +17,7 @@ export function drawLinks(links, muxes, hosts) {
   };
   const [left, right] = [muxes.getBoundingClientRect(), hosts.getBoundingClientRect()];
   const fabric = { x: (left.right + right.left) / 2 - frame.left, y: (left.top + left.bottom) / 2 - frame.top };
-  // On a narrow screen the stages are below each other, and only machines are beside their hosts.
+  // On a narrow screen the columns are stacked, so only the lines from hosts to their backends are drawn.
   const isNarrow = right.left < left.right;
   const shown = isNarrow ? links.filter(({ to }) => to !== "fabric" && to.matches(".machine")) : links;
   const end = (place, edge) => (place === "fabric" ? fabric : side(place, edge));

@@ -29,7 +29,7 @@ export function showOthers(hosts, choose) {
   if (field.querySelector("[tabindex='0']") === null) field.firstElementChild?.setAttribute("tabindex", "0");
 }
 
-/** The field is one stop of the Tab key. */
+/** Arrow keys move the focus between squares; the whole grid is a single tab stop. */
 field.addEventListener("keydown", (event) => {
   const squares = [...field.children];
   const at = squares.indexOf(document.activeElement);

@@ -1,11 +1,11 @@
-/** The site as a drawing: routers, the MUXes that they send to, the hosts behind them, and the machines of each host. */
+/** The site as a drawing: routers, the MUXes that they send to, the hosts behind them, and each host's backends. */
 import { Chart } from "./charts.js";
 import { count, element, keep, short, write } from "./elements.js";
 import { drawLinks } from "./links.js";
 import { showOthers } from "./other-hosts.js";
 
 const at = (id) => document.getElementById(id);
-/** Number of hosts that are drawn with their machines. The others are small squares below. */
+/** Number of hosts that are drawn with their backends. The others are small squares below. */
 const HOSTS_DRAWN = 10;
 const MACHINES_DRAWN = 4;
 /** Time in ms for which the same hosts stay in the drawing. */
@@ -44,7 +44,7 @@ export function showSite(cluster) {
     chart.add(cluster.atMs, [total(muxes, field), total(hosts, field)]);
 }
 
-/** Addresses of all routers with which MUXes speak BGP. Without any, one router stands for the network. */
+/** Returns the BGP peers of all MUXes. If there are none, one placeholder router represents the network. */
 function routersOf(muxes) {
   const states = new Map();
   for (const { routers } of muxes)
@@ -55,10 +55,10 @@ function routersOf(muxes) {
 
 const muxNode = (mux) => ({ kind: "mux", name: mux.name, state: mux.state, text: short(mux.packets) });
 
-/** Order of problems. A drained host has none. */
+/** Severity of a host's state; -1 if it has no problem, as when it is up or drained. */
 const urgency = ({ state }) => ["disconnected", "fenced", "silent"].indexOf(state);
 
-/** Few hosts are all drawn. Of many, those with problems and the busiest ones are. */
+/** Picks up to HOSTS_DRAWN hosts: those with problems first, then the busiest. */
 function hostsToDraw(hosts) {
   if (hosts.length <= HOSTS_DRAWN) return hosts;
   const known = hosts.filter(({ name }) => drawn.names.has(name));

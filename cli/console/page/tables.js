@@ -28,7 +28,7 @@ export function table(id, columns, empty) {
       write(row.children[at], String(text(item)));
       row.children[at].dataset.state = state?.(item) ?? "";
     });
-  /** Null: the items are not known yet. */
+  /** `items` is null while they are loading. */
   return (items) => {
     const rows = (items ?? []).map((item, place) => ({ item, place }));
     whole.hidden = rows.length === 0;

@@ -6,7 +6,7 @@ import { table } from "./tables.js";
 const at = (id) => document.getElementById(id);
 const resetsOf = (counts) => counts && counts.resetsByRemote + counts.resetsByMember + counts.resetsByHost;
 
-/** "?" if the hosts gave no number, and "+" behind one that lacks the part of some. */
+/** Formats a number: "?" if no host reported it, and with "+" appended if some hosts are missing. */
 const amount = (row, value, format = short) =>
   value === null || value === undefined ? "?" : `${format(value)}${row.missingHosts > 0 ? "+" : ""}`;
 const marked = (name, { flows }) => (flows === "outbound" ? `${name} (outbound)` : name);
@@ -120,14 +120,14 @@ export function showVip({ address, description, state, rules, traffic, problems 
   showVipProblems(problems);
   at("vip-page").classList.remove("old");
   showTotals(vips);
-  // A line has a gap while it would lack members that may have traffic.
+  // Leave a gap in the charts while numbers are missing for a member that may have traffic.
   const isPartial = members.some(({ open, health }) => open === null && health !== "silent");
   for (const { chart, lines } of CHARTS)
     chart.add(
       Date.parse(traffic.at),
       lines.map((valueOf) => (isPartial ? null : sum(vips, valueOf))),
     );
-  // Rows keep their places while the numbers change.
+  // Sort by name, so that rows do not move when the numbers change.
   const order = (row) => `${row.flows} ${row.dip}`;
   showMembers([...members].sort((a, b) => order(a).localeCompare(order(b), "en", { numeric: true })));
   const all = sum(vips, (row) => sum(Object.values(row.members), (one) => one));
@@ -136,7 +136,7 @@ export function showVip({ address, description, state, rules, traffic, problems 
   showClients(clients);
 }
 
-/** `holders` are those of all addresses. */
+/** Shows which MUX answers ARP for the open VIP. `holders` covers all addresses of the site. */
 export function showHolders(holders) {
   const own = holders.filter(({ address }) => address === at("vip-address").textContent);
   at("vip-holder").hidden = own.length === 0;
@@ -185,7 +185,7 @@ function showVipProblems(texts) {
   );
 }
 
-/** The page stays as it was last seen. */
+/** Shows the error, and marks the data on the page as stale. */
 export function showNoVip(reason) {
   showVipProblems([`no new data: ${reason}`]);
   at("vip-page").classList.add("old");

@@ -1,4 +1,4 @@
-/** The VIPs with the health of their machines and their SNAT ports, one page at a time. */
+/** The VIPs with the health of their backends and their SNAT ports, one page at a time. */
 import { count, element, keep, short, write } from "./elements.js";
 
 const ROWS = 25;
@@ -22,7 +22,7 @@ export function showPorts(all) {
   show();
 }
 
-/** Time in s before which ports that run out are a problem. */
+/** A VIP counts as failing if its SNAT ports are forecast to run out within this time. */
 const SOON_SECONDS = 86_400;
 const runsOutSoon = (seconds) => seconds !== null && seconds < SOON_SECONDS;
 const lacksMachines = ({ rules, members }) => rules.length > 0 && members.length === 0;
@@ -55,7 +55,7 @@ function show() {
 
 const testedRule = ({ rules }) => rules.find(({ protocol, port }) => protocol.startsWith("tcp") && port > 0);
 
-/** Everything that `makeRow` shows: a change makes a new row. */
+/** The key includes everything that `makeRow` renders, so that a change recreates the row. */
 const rowKey = (vip) => [vip.address, vip.tenant, vip.name, testedRule(vip)?.port].join(" ");
 
 function makeRow(vip) {
