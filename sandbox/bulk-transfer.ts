@@ -5,8 +5,8 @@
  *     client -- bytes, FIN --> VIP -> DIP
  *            <-- "<SHA-256, hex> <bytes>\n", FIN --
  *
- * Flows of small requests fill neither a window nor a segment. They do not show bytes that were lost, doubled or
- * changed where a checksum is computed again.
+ * Flows of small requests fill neither a window nor a segment. They would not reveal bytes that were lost, duplicated,
+ * or corrupted at a point where the checksum is recomputed.
  */
 import { createHash, type Hash } from "node:crypto";
 import type { IpAddress, Port } from "../lib/core/brands.js";
@@ -58,7 +58,7 @@ export interface BulkPlan {
   readonly bytes: number;
 }
 
-/** One transfer. `result` is set when the answer has come, `failure` when it never will. */
+/** One transfer. `result` is set when the server's answer arrives, `failure` when the transfer fails. */
 export class BulkTransfer {
   result: BulkResult | null = null;
   failure: string | null = null;

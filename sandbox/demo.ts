@@ -52,12 +52,12 @@ const GRANT_POOL = "grant-pool";
 const GRANT_DIPS: readonly string[] = Array.from({ length: 16 }, (_, n) => `10.9.0.${n + 1}`);
 /** Rate of new flows per direction: a thousand in five seconds. */
 const OPENS_PER_SECOND = 200;
-/** Few enough that packets do not wait longer for a slow machine than probes of hosts do. */
+/** Maximum number of unanswered new flows. More would delay packets on a slow machine until host probes time out. */
 const OPENING_MAX = 20;
 /** Requests per second of all flows together, and the shortest interval in ms of one flow. */
 const REQUESTS_PER_SECOND = 250;
 const REQUEST_INTERVAL_MIN_MS = 2_000;
-/** Times in ms that grants are observed: at first, and after a kill. Both are much longer than the expected gap. */
+/** Times in ms that grants are observed: before any kill, and after a kill. Both far exceed the expected gap. */
 const GRANTS_WATCH_MS = 2_000;
 const KILL_WATCH_MS = 4_000;
 
@@ -274,7 +274,7 @@ export class Demo {
       leader = leaderOf(await this.#site.watch.ask());
       return leader === null ? "none is elected" : null;
     });
-    return leader!; // `until` has found it
+    return leader!; // set by the callback above
   }
 
   async #restartReplica(killed: ReplicaView): Promise<void> {
@@ -360,7 +360,7 @@ export class Demo {
   }
 
   async #killHost(): Promise<void> {
-    this.#site.fabric.remove(this.#udp); // its flows move to other DIPs
+    this.#site.fabric.remove(this.#udp); // after the kill, UDP flows correctly move to other DIPs
     const { moved } = this.#udp;
     if (moved > 0) {
       const text = `${moved} times a UDP flow was answered by another DIP`;

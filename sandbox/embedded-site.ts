@@ -30,14 +30,14 @@ export interface SiteOptions {
   readonly portBase: number;
   /** True: dead children are started again after 2 s. */
   readonly restart: boolean;
-  /** True: waits fail when a child ends by itself also after the start. */
+  /** True: pending waits fail whenever a child exits unexpectedly. Default: only while the site is starting. */
   readonly needsAllChildren?: boolean;
   readonly ecmp: EcmpMode;
   /** Address family of the outer headers; default "ipv4". */
   readonly locators?: LocatorFamily;
   /** Zone of the Managers' DNS servers; null: they have none. */
   readonly dnsZone?: string | null;
-  /** Setting of the Managers; absent: their default. */
+  /** Election timeout of the Managers; absent: their default. */
   readonly electionTimeoutMs?: number;
   /** Build that the children use at first, and the function that plans their settings; default: this build. */
   readonly children?: { readonly build: string; readonly plans: typeof childPlans };
@@ -54,7 +54,7 @@ const CERTIFICATES = "certificates";
  * packets twice.
  */
 const RTO_MIN_MS = 500;
-/** Limits of one attempt. */
+/** Time limits of one attempt to apply objects. */
 const APPLY_LIMITS = { deadlineMs: 20_000, hedgeMs: 3_000 };
 
 export class EmbeddedSite {
@@ -174,7 +174,7 @@ export class EmbeddedSite {
     if (!this.#site.formed) {
       this.#site = { ...this.#site, formed: true };
       this.folder.writeSite(this.#site);
-      this.#writeConfigs(); // from now on an empty folder of a replica is a loss
+      this.#writeConfigs(); // turns `bootstrap` off: from now on an empty replica folder means lost data
     }
     return changes;
   }
@@ -201,7 +201,7 @@ export class EmbeddedSite {
   }[] {
     const { clusterId, formed } = this.#site;
     const dataFolder = this.folder.path;
-    // Commands without certificates reach the site, too.
+    // Mode "both" lets commands without certificates reach the site, too.
     const tls = { mode: "both", folder: join(dataFolder, CERTIFICATES) } as const;
     const settings = { clusterId, dataFolder, bootstrap: !formed, tls, ...this.#chosen };
     return this.#childPlans(this.plan, settings).map((child) => ({

@@ -1,12 +1,11 @@
 /**
  * The network of the embedded site, in one process: the router, the external clients and servers behind it, and the
- * backends with their NICs. MUXes and Host Agents are other processes; datagrams on loopback are the cables
- * between.
+ * backends with their NICs. MUXes and Host Agents are other processes, linked to this one by UDP on loopback.
  *
  *     client -> router -> MUX -> router -> host -> backend             inbound: to a VIP
- *     client <- router <------------------ host <- backend             and back, past the MUX (Ananta §3.2.2)
+ *     client <- router <------------------ host <- backend             reply: bypasses the MUX (Ananta §3.2.2)
  *
- * One loop drives all endpoints and generators. Nothing here decides anything about flows: it only carries packets.
+ * One timer drives all endpoints and generators. The fabric makes no decisions about flows: it only carries packets.
  */
 import type { IpAddress } from "../lib/core/brands.js";
 import type { Random } from "../lib/core/random.js";
@@ -57,9 +56,7 @@ export class Fabric {
   readonly #nics: readonly DatagramSocket[];
   readonly #locals = new Map<string, Endpoint>();
   readonly #generators = new Set<Ticking>();
-  /**
-   * Packets between endpoints and router, in order. They wait here because an endpoint answers from within `receive`.
-   */
+  /** Packets waiting for the router, in order. The queue avoids recursion: endpoints reply from within `receive`. */
   readonly #queue: Uint8Array[] = [];
   #draining = false;
   #timer: Timer | null = null;

@@ -4,7 +4,7 @@ import type { EmbeddedSite } from "./embedded-site.js";
 import { changedOwners, doublyOwned, type GrantLedger } from "./ownership.js";
 
 export interface FinalOwnership {
-  /** Grants that their owners have not any more. */
+  /** Granted ranges that no longer belong to the DIP that received them. */
   readonly lost: readonly string[];
   readonly doubled: readonly string[];
   /** Reason why the check is incomplete; null: it is complete. */
@@ -29,7 +29,7 @@ export async function finalOwnership(site: EmbeddedSite, ledger: GrantLedger): P
     for (const [endpoint] of site.api.endpoints.entries()) {
       const listing = await listPorts(site, endpoint);
       for (const range of doublyOwned(listing.blocks)) doubled.add(range);
-      // A replica that is further on may lack idle ranges, which Host Agents return when they like.
+      // A replica at a later index may lack idle ranges, which Host Agents can release at any time.
       const differences =
         listing.index === final.index ? changedOwners(final.blocks, listing.blocks) : ledger.lost(listing.blocks);
       for (const range of differences) doubled.add(`replica ${endpoint + 1} differs: ${range}`);

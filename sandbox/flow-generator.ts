@@ -5,9 +5,9 @@
  * end. It counts as broken, permanently, in these cases:
  *   reset                       the connection was reset, also by this side because it had no state;
  *   answered by another DIP     two answers of one connection came from different backends;
- *   seen as another source      the far end saw another address or port than before, or, if inbound, than the client's;
+ *   seen as another source      the server saw another address or port than before, or, if inbound, than the client's;
  *   without progress            30 s passed with an answer outstanding;
- *   closed by its peer          the far end closed first, which the servers here never do.
+ *   closed by its peer          the server closed first, which the servers here never do.
  * A broken flow is recorded with the demo's step in which it broke.
  */
 import { endpointText, familyOf } from "../lib/core/address.js";
@@ -19,7 +19,7 @@ import { line, LineReader, parseAnswer } from "./endpoints/identity-server.js";
 import { GIVE_UP_MS } from "./endpoints/mini-tcp.js";
 
 export interface FlowPlan {
-  /** Inbound: the far end must see the client's own address. Outbound: it must always see the same VIP and port. */
+  /** Inbound: the server must see the client's own address. Outbound: it must always see the same VIP and port. */
   readonly direction: "inbound" | "outbound";
   /** Number of flows open at a time. */
   readonly flows: number;
@@ -49,7 +49,7 @@ export interface BrokenFlow {
   readonly step: string;
   readonly openedMs: number;
   readonly atMs: number;
-  /** Address and port of this side as the far end saw them. Null: it has not answered. */
+  /** Address and port of this side as the server saw them. Null: the server has not answered. */
   readonly saw: string | null;
   /** Address of the backend behind the VIP. Null: an inbound flow without an answer. */
   readonly dip: string | null;
@@ -63,7 +63,7 @@ export interface FlowStatistics {
   readonly open: number;
   /** Number of flows that ended in order after an answer. */
   readonly completed: number;
-  /** IPv6 part of `opened`; `completedIpv6` is that of `completed`. */
+  /** Numbers of IPv6 flows among `opened` and `completed`. */
   readonly openedIpv6: number;
   readonly completedIpv6: number;
   readonly requests: number;
@@ -134,7 +134,7 @@ export class FlowGenerator {
     this.#nowMs = nowMs;
     const elapsedMs = this.#lastTickMs === null ? 0 : nowMs - this.#lastTickMs;
     this.#lastTickMs = nowMs;
-    // At most 200 ms are made up for: a stall of this process must not become a burst.
+    // Credit at most 200 ms, so that a stall of this process does not cause a burst of new flows.
     this.#budget += (Math.min(elapsedMs, 200) * this.#plan.opensPerSecond) / 1_000;
     const opensMax = this.#plan.opensMax ?? Number.POSITIVE_INFINITY;
     const openingMax = this.#plan.openingMax ?? OPENING_MAX;
@@ -185,7 +185,7 @@ export class FlowGenerator {
     return [...this.#flows].filter(({ answeredMs }) => answeredMs === null || answeredMs <= sinceMs).length;
   }
 
-  /** Returns the source address of each open flow, by the "address:port" that its far end sees. */
+  /** Returns the source address of each open flow, keyed by the "address:port" that its server sees. */
   seenSources(): ReadonlyMap<string, string> {
     const sources = new Map<string, string>();
     for (const { saw, handle } of this.#flows)
@@ -193,7 +193,7 @@ export class FlowGenerator {
     return sources;
   }
 
-  /** Returns the longest wait since the last call, for a table by steps. */
+  /** Returns the longest stall in ms since the last call. The demo reports it for each step. */
   takeLongestStallMs(): number {
     const { longestStallMs } = this.statistics();
     this.#longestStallMs = 0;

@@ -18,20 +18,20 @@ import { FixedSchedule } from "./fixed-schedule.js";
 export interface GrantPlan {
   readonly host: string;
   readonly dips: readonly string[];
-  /** Time in ms between two requests of a DIP; a DIP that waits for an answer skips them. 0: no pause. */
+  /** Interval in ms between a DIP's requests. Times missed while waiting for an answer are skipped. 0: no pause. */
   readonly periodMs: number;
   /** Number of blocks that a requester keeps. It releases older ones. */
   readonly blocksKept: number;
 }
 
 const PORTS_PER_GRANT = 8;
-/** Time in ms that a released range rests (RFC 6888). */
+/** Quarantine in ms of a released range, before another DIP may get it (RFC 6888). */
 const QUARANTINE_MS = 120_000;
 /** Minimum time in ms without an answer after which a second replica is asked; longer than an election. */
 const HEDGE_MIN_MS = 150;
 /**
- * The same as a multiple of the usual time for an answer. On a busy machine all requests would otherwise be sent twice,
- * and make it busier.
+ * Time until a second replica is asked, as a multiple of the smoothed response time. With a fixed time, a busy machine
+ * would send all requests twice, which adds more load.
  */
 const HEDGE_FACTOR = 4;
 const DEADLINE_MS = 20_000;

@@ -5,8 +5,8 @@ import { FlowGenerator } from "./flow-generator.js";
 import { connectedHosts, leaderOf } from "./site-status.js";
 
 /**
- * Time in ms from the death until the first connection that counts. The Managers wait 2 s for the host's answer. A busy
- * machine gets up to as much working time.
+ * Time in ms from the kill until the first test connection. The Managers wait 2 s for the host's answer. On a busy
+ * machine the step waits longer if needed, up to the same amount of working time (`working-time.ts`).
  */
 const NOTICED_MS = 4_000;
 const CONNECTIONS = 300;

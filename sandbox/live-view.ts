@@ -275,8 +275,8 @@ export class Screen {
   draw(lines: readonly string[]): void {
     const enter = this.#open ? "" : "\u001b[?1049h\u001b[?25l";
     this.#open = true;
-    // Each line clears its rest, and the last one the lines below. This avoids flicker, and leftovers when the window
-    // shrinks.
+    // Clear the rest of each line, and the screen below the last line. This avoids flicker, and leftovers when the
+    // window shrinks.
     this.#output.write(`${enter}\u001b[H${lines.map((line) => `${line}\u001b[K`).join("\r\n")}\u001b[J`);
   }
 

@@ -24,9 +24,9 @@ import { UdpProber } from "./udp-prober.js";
 const EVENTS_KEPT = 50;
 const STATUS_INTERVAL_MS = 400;
 /**
- * Election timeout in ms of a site that is no demo. Its processes share a few cores, and the leader often waits longer
- * for one than the default of 150 ms. A killed leader is still replaced at once. With twice as much, a leader that
- * hangs would outlast the leases of the MUXes.
+ * Election timeout in ms outside of the demo. The processes share a few cores, and the leader often waits for a core
+ * longer than the default of 150 ms. A killed leader is still replaced at once. At twice this value, the MUXes' leases
+ * would expire before a hung leader is replaced.
  */
 const ELECTION_TIMEOUT_MS = 600;
 const HTTP = 80 as Port;
@@ -40,7 +40,7 @@ function interruption(): Promise<Signal> {
     let asked = false;
     for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
       process.on(signal, () => {
-        if (asked) process.exit(1); // children are tethered and end, too
+        if (asked) process.exit(1); // the children end, too (launcher/tether.ts)
         asked = true;
         resolve(signal);
       });

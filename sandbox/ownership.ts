@@ -28,9 +28,9 @@ export function doublyOwned(blocks: readonly OwnedPorts[]): readonly string[] {
 }
 
 /**
- * Returns ranges of `before` whose owner changed without a release. A released range rests under its owner's name for
- * 120 s (5 s if a Host Agent releases it at feature level 7), so within that time it must be listed, owned or resting,
- * for the same DIP.
+ * Returns ranges of `before` whose owner changed without a release. A released range is quarantined under its owner's
+ * name for 120 s (5 s if a Host Agent releases it at feature level 7), so within that time it must be listed, owned or
+ * quarantined, for the same DIP.
  */
 export function changedOwners(before: readonly OwnedPorts[], after: readonly OwnedPorts[]): readonly string[] {
   const now = index(after);
@@ -47,8 +47,8 @@ export function changedOwners(before: readonly OwnedPorts[], after: readonly Own
 }
 
 /**
- * Returns the TCP ports in use that a listing does not give to their user. `inUse` has the DIP of each "VIP:port". Only
- * such ports of a Host Agent must stay: it returns idle ones when it likes.
+ * Returns the TCP ports in use that the listing does not assign to the DIP using them. `inUse` maps "VIP:port" to DIP.
+ * Only ports in use are checked, because a Host Agent can release idle ones at any time.
  */
 export function portsWithoutOwner(
   inUse: ReadonlyMap<string, string>,
@@ -75,7 +75,7 @@ export class GrantLedger {
   /** Number of acknowledged allocations. */
   grants = 0;
   releases = 0;
-  /** Grants of ranges that had another owner or had to rest. */
+  /** Grants of ranges that had another owner or were still in quarantine. */
   readonly conflicts: string[] = [];
   readonly #held = new Map<string, string>();
   readonly #rests = new Map<string, { readonly dip: string; readonly sinceMs: number }>();
@@ -106,7 +106,7 @@ export class GrantLedger {
     }
   }
 
-  /** Notes a release before it is sent: from then on the range may get another owner after its rest. */
+  /** Records a release before it is sent: from then on the range may get another owner after its quarantine. */
   releasing(blocks: readonly PortBlock[]): void {
     for (const key of keysOf(blocks)) {
       this.#held.delete(key);
@@ -114,7 +114,7 @@ export class GrantLedger {
     }
   }
 
-  /** Notes an acknowledged release. `sentMs` is the time of the request: the rest cannot have begun earlier. */
+  /** Records an acknowledged release. `sentMs` is the request's send time, the earliest start of the quarantine. */
   released(dip: string, blocks: readonly PortBlock[], sentMs: number): void {
     this.releases++;
     for (const key of keysOf(blocks)) {

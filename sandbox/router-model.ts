@@ -66,7 +66,7 @@ interface Peer {
   port: RouterPort & { readonly kind: "mux" };
   vips: ReadonlySet<IpAddress>;
   heardMs: number;
-  /** Time of the last announcement by the clock `ranMs`. */
+  /** Value of the router's `#ranMs` at the last announcement. */
   heardRanMs: number;
   holdTimeMs: number;
   sequence: number;
@@ -79,11 +79,11 @@ interface Peer {
  */
 const RESILIENT_BUCKETS = 840;
 /**
- * Longest time between two ticks that counts as silence of a MUX. Beyond it the router stood still and may have unread
- * announcements.
+ * Maximum time between two ticks that counts towards a MUX's hold time. A longer gap means that the router stalled, and
+ * may have unread announcements.
  */
 const TICK_COUNTS_MAX_MS = 100;
-/** Time in ms after which an older announcement belongs to a new start of the MUX and was not just overtaken. */
+/** Silence in ms after which a lower sequence number means that the MUX restarted, not that packets were reordered. */
 const OVERTAKEN_MS = 100;
 /** Number of withdrawn VIPs that are remembered, which takes about 100 KB. */
 export const WITHDRAWN_MAX = 4_096;
@@ -121,8 +121,8 @@ export class RouterModel {
   announce(announcement: FrameAnnouncement, wire: string, nowMs: number): readonly RouterEvent[] {
     const { mux, address } = announcement;
     const known = this.#peers.get(mux);
-    // A newer announcement has overtaken this one. After a silence it is a new start of the MUX, which counts from 1
-    // again.
+    // Ignore a reordered announcement. After a silence, a lower sequence number means that the MUX has restarted and
+    // counts from 1 again.
     if (known !== undefined && announcement.sequence < known.sequence && nowMs - known.heardMs < OVERTAKEN_MS)
       return [];
     const peer = known ?? {
@@ -296,7 +296,7 @@ class ResilientGroup implements EcmpGroup {
 function flowHash(packet: Uint8Array, seed: number): number {
   const isV6 = isIpv6(packet);
   const headerBytes = isV6 ? IPV6_HEADER_BYTES : (packet[0]! & 15) * 4;
-  // An IPv6 fragment has another protocol. An IPv4 fragment has the more-fragments flag or an offset (R3).
+  // An IPv6 fragment has next header 44. An IPv4 fragment has the more-fragments flag or an offset (R3).
   const protocol = isV6 ? protocolBehindFragment(packet) : packet[9]!;
   const isFragment = isV6 ? packet[6] === IPV6_FRAGMENT : (readUint16(packet, 6) & 0x3fff) !== 0;
   const hasPorts =

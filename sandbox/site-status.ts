@@ -16,9 +16,9 @@ export interface SiteStatus {
   readonly dataPaths: ReadonlyMap<string, DataPathCounters>;
 }
 
-/** Deadline in ms of one question: well above the usual time on a busy machine, and below two redraws. */
+/** Deadline in ms of one status request: well above the usual time on a busy machine, and below two redraws. */
 const STATUS_DEADLINE_MS = 800;
-/** The same for waits, which need an answer however late it is. */
+/** Deadline in ms of a status request by `ask`, whose callers need an answer even if it is late. */
 const ASK_DEADLINE_MS = 20_000;
 
 export class SiteWatch {

@@ -5,9 +5,9 @@
  *
  *     base + 1..5    managers, API        base + 11..15  managers, Raft      base + 21..25  managers, metrics, health
  *     base + 31..32  MUXes, packets       base + 41..42  MUXes, metrics
- *     base + 51..53  hosts, packets       base + 61..63  hosts, inwards      base + 71..73  hosts, metrics
- *     base + 80      router               base + 91..96  backends            base + 97..99  the same, IPv6
- *     base + 81..85  managers, DNS            base + 86..90  visitors
+ *     base + 51..53  hosts, packets       base + 61..63  hosts, to backends  base + 71..73  hosts, metrics
+ *     base + 80      router               base + 91..96  backends            base + 97..99  backends, IPv6
+ *     base + 81..85  managers, DNS        base + 86..90  visitors (visitor.ts)
  */
 import { type AddressFamily, familyOf } from "../lib/core/address.js";
 import type { IpAddress, Port } from "../lib/core/brands.js";
@@ -51,7 +51,7 @@ export interface SitePlan {
   /** IPv6 addresses of further clients and servers. */
   readonly clientsIpv6: readonly IpAddress[];
   readonly serversIpv6: readonly IpAddress[];
-  /** Places for backends of other processes, one address per family. */
+  /** Slots for test clients in other processes (visitor.ts), each with one address per family. */
   readonly visitors: readonly { readonly addresses: readonly IpAddress[]; readonly wire: string }[];
 }
 
@@ -151,15 +151,15 @@ export interface SiteSettings {
   readonly bootstrap: boolean;
   /** Zone of the Managers' DNS servers; absent: they have none. */
   readonly dnsZone?: string;
-  /** Setting of the Managers; absent: their default. */
+  /** Election timeout of the Managers; absent: their default. */
   readonly electionTimeoutMs?: number;
   /** Folder with a folder of certificates for each process. Absent: plain text. */
   readonly tls?: { readonly mode: "both" | "required"; readonly folder: string };
 }
 
 /**
- * Returns the child processes with their settings. `bootstrap` is for the first start of an empty site only: later an
- * empty folder of a replica is a loss.
+ * Returns the child processes with their settings. Set `bootstrap` only for the first start of an empty site: later,
+ * an empty replica folder means lost data.
  */
 export function childPlans(plan: SitePlan, site: SiteSettings): readonly ChildPlan[] {
   const { clusterId } = site;

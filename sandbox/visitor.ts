@@ -1,6 +1,6 @@
 /**
- * A machine outside the site that joins its built-in network from another process. With it `ananta scope` tests the
- * VIPs of `npm start`, which this machine's own sockets do not reach.
+ * A simulated external client that joins the built-in network from another process. `ananta scope` uses it to test the
+ * VIPs of `npm start`, which this machine's real sockets cannot reach.
  */
 import { familyOf } from "../lib/core/address.js";
 import { AnantaError } from "../lib/core/errors.js";
@@ -11,7 +11,7 @@ import { Endpoint } from "./endpoints/endpoint.js";
 import { endpointServices } from "./endpoints/service-client.js";
 import { planSite, type SitePlan } from "./site.js";
 
-/** Interval in ms of retransmissions and time-outs. */
+/** Interval in ms at which retransmissions and time-outs are checked. */
 const TICK_MS = 20;
 
 export interface Visitor extends ServiceClient {

@@ -1,5 +1,5 @@
 /**
- * All waits of `npm start` and the demo. A wait has no deadline. It says what is missing, and it fails only if
+ * Polling waits of `npm start` and the demo. A wait has no deadline. It prints what is missing, and fails only if
  *
  *   - the site has made no progress in a minute of working time (`working-time.ts`), or
  *   - `fail` is called, because a process has died.
@@ -16,10 +16,10 @@ const STUCK_MS = 60_000;
 const REPORT_MS = 10_000;
 /** Pause in ms between two checks. */
 const POLL_MS = 200;
-/** Share of working time below which a line blames the machine. */
+/** If working time is below this share of real time, the progress line says that the machine is busy. */
 const BUSY_SHARE = 0.5;
 
-/** Describes the missing part; null: nothing. A `count` that falls below all earlier ones is progress. */
+/** Description of what a wait still lacks; null: nothing. A `count` below all earlier ones counts as progress. */
 export type Missing = string | { readonly text: string; readonly count: number } | null;
 
 export interface WaiterOptions {
@@ -39,12 +39,12 @@ export class Waiter {
     this.#options = options;
   }
 
-  /** Ends all present and later waits with the first such reason. */
+  /** Makes all current and future waits throw. Only the first reason is kept. */
   fail(reason: string): void {
     this.#failure ??= new LauncherError(reason);
   }
 
-  /** No wait ends any more, because the site stops and nothing may continue. */
+  /** Makes all waits hang forever, so that no step continues while the site shuts down. */
   stop(): void {
     this.#stopped = true;
   }
@@ -57,7 +57,7 @@ export class Waiter {
     for (;;) {
       if (this.#stopped) await new Promise(() => undefined);
       if (this.#failure !== null) throw this.#failure;
-      const workedMs = work.nowMs(); // before the look, so that a launcher that was stopped looks once more
+      const workedMs = work.nowMs(); // read before `look`, so that a resumed launcher checks once more
       const missing = await look();
       if (missing === null) return;
       const { text, count } = typeof missing === "string" ? { text: missing, count: best.count } : missing;
@@ -75,8 +75,8 @@ export class Waiter {
   }
 
   /**
-   * Repeats a call of the API while it fails for a passing reason, or `lacks` finds something missing in its answer. A
-   * change must keep its origin.
+   * Retries an API call while it fails with a transient error, or `lacks` finds something missing in its answer. A
+   * write must use the same origin (session and sequence number) in every attempt.
    */
   async answer<T>(what: string, call: () => Promise<T>, lacks: (answer: T) => Missing = () => null): Promise<T> {
     let answer: T;
@@ -91,10 +91,10 @@ export class Waiter {
       }
       return lacks(answer);
     });
-    return answer!; // `until` has set it
+    return answer!; // set by the callback above
   }
 
-  /** Waits like `until`, but for at most `limitMs` of working time. It does not fail then. */
+  /** Waits like `until`, but returns without an error after `limitMs` of working time. */
   async atMost(limitMs: number, what: string, look: () => string | null | Promise<string | null>): Promise<void> {
     const { clock, work } = this.#options;
     const start = { atMs: clock.nowMs(), workedMs: work.nowMs() };

@@ -1,16 +1,16 @@
 /**
- * Time for which the machine has let the site work. On a busy machine processes wait for a processor, and the site is
- * as slow as the one that waits longest. In each interval of at least half a second:
+ * Working time: elapsed time minus the time in which the site's processes waited for a CPU. On a busy machine the site
+ * is as slow as the process that waits longest. In each interval of at least half a second:
  *
  *     working time = time - longest wait of a process for a processor
  *
- * Limits in working time therefore hold on any machine. A process that hangs, asleep or spinning, uses them up.
+ * Time limits in working time therefore suit any machine. For a hung process, asleep or spinning, they still expire.
  */
 import type { Clock } from "../lib/runtime/env.js";
 
 /** The kernel reports a wait only when it has ended, so intervals must be longer than most waits. */
 const INTERVAL_MS = 500;
-/** Share of the time that always counts, so that every limit is reached. */
+/** Minimum share of elapsed time that counts as working time, so that every time limit eventually expires. */
 const SHARE_MIN = 0.05;
 
 export class WorkingTime {

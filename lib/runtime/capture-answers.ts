@@ -1,4 +1,4 @@
-/** Answers questions of the Managers about captures, at a MUX or host (proto/ananta/v1/capture.proto). */
+/** Answers the Managers' packet capture requests at a MUX or host (proto/ananta/v1/capture.proto). */
 import { AnantaError } from "../core/errors.js";
 import type { Capture, CaptureSpec } from "../dataplane/capture/capture.js";
 import type { Captures } from "../dataplane/capture/captures.js";
@@ -11,7 +11,7 @@ import type { Clock } from "./env.js";
 type Question = ananta.v1.CaptureQuestion;
 type Answer = ananta.v1.CaptureAnswer.$Properties;
 
-/** Captured bytes per answer. Other messages on the same stream wait for at most one answer. */
+/** Maximum captured bytes per answer. Other messages on the same stream wait for at most one answer. */
 const ANSWER_BYTES = 262_144;
 
 export function answerCapture(captures: Captures, question: Question, clock: Clock): Answer {

@@ -16,11 +16,11 @@
  * (S3) No event of a stream is passed on after the stream was given up.
  * (S4) A pause of this process does not count as silence of the replica: late timers extend the time limit.
  * (S5) A stream is active at most once, until it ends. Requests made on it while it was active end with it.
- * (S6) Both time limits grow with slow answers, and when they expire while no other replica does better. A slow name
- * server or a busy replica would otherwise never be reached.
+ * (S6) `openMs` and `silenceMs` grow with slow answers, and when they expire while no other replica is usable. A slow
+ * name server or a busy replica would otherwise never be reached.
  * (S7) A pause that a replica has announced does not count as silence.
- * (S8) A single configured address that no list of replicas names may stand for all of them, as a Service of Kubernetes
- * does. It is used while no listed replica answers, because all of those may have been replaced.
+ * (S8) A single configured address that is in no list of replicas is an alias for all of them, like a Kubernetes
+ * Service. The alias is used while no listed replica answers, because all listed ones may have been replaced.
  */
 import { AnantaError } from "../core/errors.js";
 import { Patience } from "../core/patience.js";
@@ -51,7 +51,7 @@ export interface DualStreamUser<Out, In> {
   message(message: In, stream: ReplicaStream<Out>, isActive: boolean): void;
   /** Called when the stream becomes the active one. */
   activated(stream: ReplicaStream<Out>): void;
-  /** Called when a ready stream has ended, before `activated` of the one that replaces it. */
+  /** Called when a ready stream has ended, before `activated` is called for its replacement. */
   lost?(stream: ReplicaStream<Out>): void;
   /** Called when no stream is active any more, until the next `activated`. */
   deactivated(): void;
@@ -78,7 +78,7 @@ type Slot<Out, In> =
 
 /** A stream that was ready for this time in ms resets the back-off. */
 const PROVEN_MS = 1_000;
-/** Attempts to reach a preferred replica that does not answer become less frequent, down to this fraction. */
+/** Maximum factor by which the delay between attempts to reach the preferred replica grows. */
 const PREFER_SLOWEST = 32;
 /**
  * Range in ms of the random delay before the first attempt after a working stream. It spreads the clients of a replica
@@ -95,11 +95,11 @@ export class DualStream<Out, In> {
   readonly #random: Random;
   readonly #opening: Patience;
   readonly #silence: Patience;
-  /** Replicas in the order of this client. */
+  /** Replica addresses in the shuffled order in which this client tries them. */
   #rotation: readonly string[];
   readonly #slots: [Slot<Out, In>, Slot<Out, In>] = [{ kind: "idle" }, { kind: "idle" }];
   readonly #failures: [number, number] = [0, 0];
-  /** (S8) */
+  /** (S8) The only configured address, as long as no list of replicas contains it; otherwise null. */
   #alias: string | null;
   #nextInRotation = 0;
   #active: Line<Out, In> | null = null;
@@ -107,7 +107,7 @@ export class DualStream<Out, In> {
   #checkedAtMs = 0;
   #switches = 0;
   #preferred: string | null = null;
-  /** Attempts since the preferred replica was named, or since a stream to it was ready long enough. */
+  /** Attempts since the preferred replica was set, or since a stream to it lasted `PROVEN_MS`. */
   #preferredTries = 0;
   #preferWithinMs = 0;
   #turn: Timer | null = null;
@@ -142,7 +142,7 @@ export class DualStream<Out, In> {
     return this.#active;
   }
 
-  /** The other stream if it is ready, or null. */
+  /** Standby stream if it is ready, or null. */
   get standby(): ReplicaStream<Out> | null {
     const slot = this.#slots.find((candidate) => candidate.kind === "ready" && candidate.line !== this.#active);
     return slot?.kind === "ready" ? slot.line : null;
@@ -185,7 +185,7 @@ export class DualStream<Out, In> {
     return true;
   }
 
-  /** (S7) Call it when a message has announced that the next one may be `pauseMs` late. */
+  /** (S7) Extends the silence limit after the replica announced that its next message may be `pauseMs` late. */
   expectPause(stream: ReplicaStream<Out>, pauseMs: number): void {
     if (pauseMs === 0 || this.#check === null) return;
     this.#checkedAtMs = this.#options.clock.nowMs();
@@ -205,8 +205,8 @@ export class DualStream<Out, In> {
   }
 
   /**
-   * Replaces both streams, because the hello that they began with no longer holds. The active one is the last, so that
-   * the standby does not become active for a moment.
+   * Replaces both streams, because their hello is out of date. The active stream is closed last, so that the standby
+   * does not become active for a moment.
    */
   replaceAll(reason: string): void {
     const isActive = (index: 0 | 1): boolean => {
@@ -346,7 +346,7 @@ export class DualStream<Out, In> {
     user.message(message, line, line === this.#active);
   }
 
-  /** (S1), (S8) It may lead to the same replica as the other stream. */
+  /** (S1), (S8) Closes the stream to the alias once both streams are ready: both may lead to the same replica. */
   #leaveAlias(): void {
     const alias = [this.#active, this.standby].find((line) => line?.address === this.#alias);
     if (alias && this.standby !== null) this.replace(alias, "a listed replica answers");
@@ -408,12 +408,12 @@ export class DualStream<Out, In> {
 
   #scheduleCheck(): void {
     const { clock, timings } = this.#options;
-    // Checks share the wake-ups of the process, unless a stream will be silent for too long before the next one.
+    // The check is aligned with the process's other timers, unless a stream's silence limit expires earlier.
     const periodMs = timings.silenceMs / 3;
     const heardAtMs = Math.min(...this.#slots.map((slot) => (slot.kind === "ready" ? slot.line.heardAtMs : Infinity)));
     const leftMs = heardAtMs + this.#silence.limitMs(clock.nowMs()) - clock.nowMs();
     const pauseMs = heardAtMs === Infinity ? 0 : heardAtMs - clock.nowMs();
-    // (S7) After a pause the next message comes first, and moves the check again.
+    // (S7) During an announced pause, check only after the next message is due. That message reschedules the check.
     const dueMs = pauseMs > 0 ? pauseMs + 2 * periodMs : untilNext(clock, periodMs);
     const waitMs = Math.min(dueMs, leftMs > 0 ? leftMs : Infinity);
     this.#check = clock.setTimer(waitMs, () => {

@@ -27,17 +27,17 @@ export interface Env {
   readonly log: Log;
   /** Returns the time in ms since 1970 when the certificate of this process expires; 0: it has none. */
   certificateExpiresAtMs(): number;
-  /** Returns the time in ms from the start of that certificate to its end; 0: there is none. */
+  /** Returns the total validity period of the process's certificate in ms; 0: it has none. */
   certificateLifetimeMs(): number;
   /** Returns the CPU time in ms that this process has used. */
   cpuMs(): number;
-  /** Keeps a list of the Managers for later starts. Only servers that have joined a site have a place for it. */
+  /** Stores the list of Managers for later starts. Absent unless the process runs on a server that joined a site. */
   readonly rememberManagers?: (managers: ReportedManagers) => void;
-  /** Takes the certificate of the site's CA from a Manager, likewise. */
+  /** Passes on the site's CA certificate (PEM) that a Manager sent. Absent if `rememberManagers` is. */
   readonly announceCa?: (certificate: string) => void;
-  /** Keeps the feature level of the site, likewise. */
+  /** Stores the site's feature level for later starts. Absent if `rememberManagers` is. */
   readonly rememberLevel?: (featureLevel: number) => void;
-  /** Cluster epoch of the list that was kept when this process started. */
+  /** Cluster epoch of the stored list of Managers when this process started. */
   readonly rememberedEpoch?: number;
 }
 
@@ -78,7 +78,7 @@ export interface Method<Request, Response> {
 }
 
 /**
- * One end of a stream of messages. Events go to the only listener. Events before `listen` are kept for it, in order.
+ * One end of a stream of messages. It has one listener. Events before `listen` are buffered and delivered in order.
  * The listener is never called from inside `listen`, `send` or `end` of its own stream.
  */
 export interface MessageStream<Out, In> {
@@ -154,7 +154,7 @@ export type Handler =
       handle(stream: ServedStream<unknown, unknown>): void;
     };
 
-/** Typed constructors of `Handler`s. Only here the message types are erased. */
+/** Typed constructors of `Handler`s. Message types are erased only here. */
 export function unary<Request, Response>(
   method: Method<Request, Response>,
   handle: (request: Request, call: CallContext) => Promise<Response>,
@@ -188,10 +188,10 @@ export interface Network {
   probe(address: string, timeoutMs: number): Promise<Reach>;
 }
 
-/** `refused`: the machine reports that the port is closed. `silent`: no answer in time, or no route. */
+/** `refused`: the peer reports that the port is closed. `silent`: no answer in time, or no route. */
 export type Reach = "listening" | "refused" | "silent";
 
-/** Connections to services that are no processes of the site, for health checks. */
+/** Connections to services that are not Ananta processes, for health checks. */
 export interface ServiceNetwork {
   /** Returns the IP addresses of a host name, IPv4 first. Rejects with NOT_FOUND or UNAVAILABLE. */
   resolve(hostName: string, timeoutMs: number): Promise<readonly IpAddress[]>;
@@ -212,7 +212,7 @@ export interface ConnectionEvents {
   /** Bytes may be sent. */
   ready(): void;
   received(bytes: Uint8Array): void;
-  /** Last event. `reason` is null if the service has closed the connection in the usual way. */
+  /** Last event. `reason` is null if the service closed the connection normally. */
   closed(reason: string | null): void;
 }
 
@@ -225,17 +225,17 @@ export interface ServiceConnection {
 export interface ServeOptions {
   /** Full names of services shown by gRPC reflection and health, for example "ananta.v1.Snat". */
   readonly publicServices?: readonly string[];
-  /** Unary handlers for callers over TLS that have no certificate. They reach no others. */
+  /** Unary handlers for TLS clients without a certificate. Those clients can reach no other handler. */
   readonly unauthenticatedHandlers?: readonly Handler[];
   /** Answers requests on the same port that are not gRPC. Default: they are refused. */
   readonly http?: HttpHandler;
-  /** Default: every valid certificate is accepted, and identities have no key. */
+  /** Default: every valid certificate is accepted, and `Identity.key` is not set. */
   readonly filter?: CallerFilter | undefined;
 }
 
-/** Refuses callers whose certificates are valid. */
+/** Additional check that can refuse a caller even though its certificate is valid. */
 export interface CallerFilter {
-  /** Returns why the caller is refused; null: it is not. */
+  /** Returns the reason for refusing the caller, or null to accept it. */
   refusal(identity: Identity): string | null;
   /** Calls `listener` when open connections should be checked again. */
   onChange(listener: () => void): void;
@@ -277,7 +277,7 @@ export interface Channel {
    */
   connect(): void;
   /**
-   * True while a connection to the address is being encrypted. The other machine has answered and is only slow: another
+   * True while a TLS handshake with the address is in progress. The peer has answered and is only slow: a new
    * connection would cost both sides the same work again.
    */
   isHandshaking(): boolean;
@@ -311,8 +311,8 @@ export interface DatagramSocket {
 export type Store = AbstractLevel<string | Buffer | Uint8Array, Uint8Array, Uint8Array>;
 
 /**
- * Checks a store that has just been opened. Before it removes damaged records it calls `keepCopy`, which keeps the
- * store's files as they were before this start.
+ * Checks a store that has just been opened. Before it deletes damaged records, the check calls `keepCopy`, which
+ * preserves the store's files as they were before this start.
  */
 export type StoreCheck = (store: Store, keepCopy: (reason: string) => Promise<void>) => Promise<void>;
 
@@ -338,7 +338,7 @@ export interface Disk {
 }
 
 export interface DiskFile {
-  /** Text that stays the same while the file exists, and differs for a copy of it. */
+  /** Returns an id that stays the same while the file exists, and differs for a copy of the file. */
   identity(): Promise<string>;
   size(): Promise<number>;
   /** Returns fewer bytes than requested at the end of the file. */

@@ -1,4 +1,4 @@
-/** Reasons for the end of a flow in messages (`FlowEnd` in proto/ananta/v1/flows.proto). */
+/** Codes for why a flow ended, as sent in messages (`FlowEnd` in proto/ananta/v1/flows.proto). */
 import { ananta } from "../../proto/gen/wire.js";
 
 export const { FlowEnd } = ananta.v1;

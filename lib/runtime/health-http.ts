@@ -1,12 +1,12 @@
 /**
- * HTTP server for `GET /health/...`, for load balancers in front of several regions. It serves nothing else, so it may
- * listen where strangers reach it. Connections are limited, and slow clients are disconnected.
+ * HTTP server for `GET /health/...`, for load balancers in front of several regions. It serves nothing else, so it can
+ * be exposed to unauthenticated clients. Connections are limited, and slow clients are disconnected.
  */
 import type { Server } from "node:http";
 import { parseHostPort } from "./node/address.js";
 import { createHttpServer, listen } from "./node/listen.js";
 
-/** Answer to a path below /health/; null: no such page. */
+/** Returns the page for a path below /health/; null: no such page. */
 export type HealthPages = (path: string) => { readonly ok: boolean; readonly json: string } | null;
 
 const PREFIX = "/health/";
@@ -40,7 +40,7 @@ export class HealthServer {
     await listen(this.#server, parseHostPort(address));
   }
 
-  /** Port that it listens on. */
+  /** Port that the server listens on; 0: not listening. */
   get port(): number {
     const bound = this.#server.address();
     return typeof bound === "object" && bound !== null ? bound.port : 0;

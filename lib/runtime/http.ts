@@ -4,7 +4,7 @@ import type { Identity } from "../core/identity.js";
 
 export type HttpHeaders = Readonly<Record<string, string | string[]>>;
 
-/** A request that has arrived completely, and the way to answer it. After the end of the call, methods do nothing. */
+/** A completely received request, with methods to answer it. After the end of the call, the methods do nothing. */
 export interface HttpCall {
   readonly method: string;
   /** Path and query, as sent. */
@@ -15,7 +15,7 @@ export interface HttpCall {
   readonly identity: Identity | null;
   /** Aborted when the call is over, for whatever reason. */
   readonly signal: AbortSignal;
-  /** `name` is in lower case. */
+  /** Returns the value of a request header. `name` must be in lower case. */
   header(name: string): string | undefined;
   /** Sends a whole answer. */
   answer(answer: HttpAnswer): void;
@@ -35,7 +35,7 @@ export interface HttpOutput {
   end(): void;
 }
 
-/** Resolves when its work is done, or has become a stream. It answers its own errors, and never rejects. */
+/** Resolves when the handler has answered or begun to stream. A handler sends its own errors, and never rejects. */
 export type HttpHandler = (call: HttpCall) => Promise<void>;
 
 const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
@@ -68,7 +68,7 @@ const STATUS_OF: Readonly<Record<ErrorCode, number>> = {
   STORAGE_RESERVE_REACHED: 507,
 };
 
-/** An error for which HTTP has a more exact status than that of its code. */
+/** An error with a more specific HTTP status than the one that its code maps to. */
 export class HttpError extends AnantaError {
   readonly status: number;
   readonly headers: HttpHeaders;
@@ -80,7 +80,7 @@ export class HttpError extends AnantaError {
   }
 }
 
-/** Answers depend on the caller, and a browser must not take them for a script or a page. */
+/** Headers that forbid caching, because answers depend on the caller, and MIME sniffing by browsers. */
 export const contentHeaders = (mediaType: string): HttpHeaders => ({
   "content-type": mediaType,
   "cache-control": "no-store",

@@ -1,7 +1,7 @@
-/** Keys of servers, and the signatures by which a server shows that it has its key (`KeyProof` in servers.proto). */
+/** Server keys, and the signatures that prove possession of a private key (`KeyProof` in servers.proto). */
 import { createHash, createPublicKey, generateKeyPairSync, type KeyObject, sign, verify } from "node:crypto";
 
-/** `successor` is signed by the key of a CA, with the pin of the next one. `role-keys.ts` explains `grant`. */
+/** With `successor`, a CA's key signs the pin of the next CA. `role-keys.ts` explains `grant`. */
 export type ProofPurpose = "join" | "renew" | "leave" | "credential" | "successor" | "grant" | "separate";
 
 export interface KeyProof {
@@ -12,19 +12,19 @@ export interface KeyProof {
 const derOf = (key: KeyObject): Buffer => key.export({ type: "spki", format: "der" });
 const sha256 = (data: string | Uint8Array): string => createHash("sha256").update(data).digest("hex");
 
-/** A proof is good for one purpose at one site. */
+/** The signed text includes purpose and pin, so a proof is valid for only one purpose at one site. */
 const signedText = (purpose: ProofPurpose, pin: string): Buffer => Buffer.from(`ananta ${purpose} ${pin}`);
 
-/** A public key as the state of the Managers has it. */
+/** Encodes a public key as the Managers store it: SubjectPublicKeyInfo in base64. */
 export const keyText = (publicKey: KeyObject): string => derOf(publicKey).toString("base64");
 
 export const pinOf = (publicKey: KeyObject): string => sha256(derOf(publicKey)).slice(0, 32);
 
-/** Returns the key of a `keyText`. */
+/** Decodes a public key that `keyText` encoded. */
 export const keyOfText = (text: string): KeyObject =>
   createPublicKey({ key: Buffer.from(text, "base64"), type: "spki", format: "der" });
 
-/** Returns a private key as PEM. */
+/** Generates a P-256 private key, as PEM. */
 export const newKey = (): string =>
   generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
 
@@ -36,11 +36,11 @@ export const proofOf = (key: string, purpose: ProofPurpose, pin: string): KeyPro
   signature: sign("sha256", signedText(purpose, pin), key),
 });
 
-/** Length of a SubjectPublicKeyInfo of P-256 with the point in full. Other forms would give one key several texts. */
+/** Length of a P-256 SubjectPublicKeyInfo with an uncompressed point. Other forms would give a key several texts. */
 const KEY_BYTES = 91;
 const FULL_POINT = { at: 26, mark: 4 };
 
-/** Returns the text of the key; null: the proof is wrong. Never throws. */
+/** Verifies a proof and returns its public key as `keyText`; null: the proof is invalid. Never throws. */
 export function provenKey({ publicKey, signature }: KeyProof, purpose: ProofPurpose, pin: string): string | null {
   if (publicKey.length !== KEY_BYTES || publicKey[FULL_POINT.at] !== FULL_POINT.mark) return null;
   try {

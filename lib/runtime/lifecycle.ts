@@ -5,7 +5,7 @@
  * too when it runs in a terminal. Without a terminal SIGHUP is ignored, because the end of a login session must not
  * stop a process that was started with `nohup` or by a supervisor.
  *
- * systemd learns of the start, the stop and the life of the process (supervisor.ts).
+ * Start, stop and watchdog messages are sent to systemd (supervisor.ts).
  *
  * An expected failure (a port in use, a locked folder, a wrong setting) prints one line to stderr and gives exit code
  * 1. A broken invariant or a failed disk ends the process at once, because a half-working replica is worse than a dead
@@ -23,7 +23,7 @@ import { mapStacksOnDemand, stackOf } from "./stacks.js";
 import { EXIT_FINAL, supervisorOf } from "./supervisor.js";
 
 export interface Ending {
-  /** False after SIGINT. SIGTERM also precedes a restart, so others may wait for the next process. */
+  /** False after SIGINT. True otherwise: SIGTERM also precedes a restart, so peers may wait for the new process. */
   readonly mayRestart: boolean;
 }
 
@@ -34,11 +34,11 @@ export interface Component {
 
 export interface Running {
   stop(ending?: Ending): Promise<void>;
-  /** Whether the process can do its work. The service manager shows it. */
+  /** Returns the readiness checks. systemd shows the failing ones in the unit's status. */
   readonly ready: () => readonly Check[];
   /** Reads the settings again. If present, SIGHUP calls it instead of stopping the process. */
   reload?(): void;
-  /** Time limit in ms for `stop`, for a process that first waits for the stop of another one. */
+  /** Time limit in ms for `stop`, for a process that must first wait for another one to stop. Default: 10 s. */
   readonly stopMaxMs?: number;
 }
 
@@ -60,7 +60,7 @@ const LAST_LINES_MS = 500;
 
 /** Ends the process at once and logs one line with the reason. */
 export function fail(error: unknown): never {
-  limitExit(); // first, because the line waits if nobody reads the log
+  limitExit(); // first, because the write below blocks if nobody reads stderr
   try {
     writeSync(2, `ananta: ${describe(error)}\n`);
   } catch {
@@ -70,8 +70,8 @@ export function fail(error: unknown): never {
 }
 
 /**
- * `process.exit` waits for file operations in progress: with a disk that does not answer or a log that nobody reads,
- * the process would stay and keep its ports. A shell therefore kills it after `EXIT_MAX_SECONDS`.
+ * `process.exit` waits for file operations in progress. With a hung disk or an unread log pipe, the process would
+ * never exit and would keep its ports. A detached shell therefore kills it after `EXIT_MAX_SECONDS`.
  */
 function limitExit(): void {
   try {
@@ -94,7 +94,7 @@ async function exitInOrder(): Promise<never> {
   process.exit(0);
 }
 
-/** Start time of the process in clock ticks since boot. It tells the process from a later one with the same id. */
+/** Start time of the process in clock ticks since boot. It distinguishes processes with the same pid. */
 const startTimeOf = (stat: string): string => stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? "";
 
 /** Starts a component, then the HTTP server for its metrics and health. They stop in reverse order. */
@@ -113,12 +113,12 @@ export async function startWithOperations(component: Component, operations: Oper
   };
 }
 
-/** Takes the place of `runProcess` while `startProgram` loads a program. */
+/** Set by `startProgram`. `runProcess` then passes its `start` function here instead of running it. */
 let host: ((start: () => Promise<Running>) => void) | null = null;
 
 /**
- * Starts the program of the module `main` inside this process, which saves the memory of a second one. The caller
- * stops it. It works once for each module.
+ * Starts the program in module `main` inside this process, which saves the memory of a second process. The caller
+ * must stop the program. Each module can be started only once.
  */
 export async function startProgram(main: URL, words: readonly string[]): Promise<Running> {
   process.argv = [process.execPath, main.pathname, ...words];

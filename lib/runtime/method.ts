@@ -25,7 +25,7 @@ export function codecOf<T>(message: GeneratedMessage<T>): Codec<T> {
   };
 }
 
-/** A generated method: takes a request and returns a promise of the decoded response. It names both message classes. */
+/** A generated method, which maps a request to a promise of the decoded response. It names both message classes. */
 interface GeneratedCall {
   readonly path: string;
   readonly requestType: string;

@@ -12,7 +12,7 @@ export interface Sample {
   readonly value: number;
 }
 
-/** Returns one sample for each key of `values`, which is the value of its label. */
+/** Returns one sample per entry of `values`, with the entry's key as the value of `label`. */
 export const samplesBy = (label: string, values: Readonly<Record<string, number>>): readonly Sample[] =>
   Object.entries(values).map(([key, value]) => ({ labels: { [label]: key }, value }));
 
@@ -26,11 +26,11 @@ export interface Metric {
   readonly read: () => readonly Sample[];
 }
 
-/** A histogram. Unlike other metrics it cannot be read later, so it gets each value when that is measured. */
+/** A histogram. Unlike other metrics it is not read at scrape time: each value is recorded when it is measured. */
 export interface Distribution extends Pick<Metric, "name" | "help" | "labels"> {
   /** Upper bounds, ascending. */
   readonly buckets: readonly number[];
-  /** Called once, with the function that takes the values. */
+  /** Called once, with the function that records a value. */
   readonly subscribe: (observe: (sample: Sample) => void) => void;
 }
 
@@ -39,7 +39,7 @@ export interface Distribution extends Pick<Metric, "name" | "help" | "labels"> {
  * percentiles of `nodejs_eventloop_lag` include the interval.
  */
 const LAG_INTERVAL_MS = 250;
-/** Length of text after which the event loop handles other work. A shorter page shows one moment. */
+/** Characters after which a scrape yields to the event loop. A shorter page is a snapshot of one moment. */
 const SLICE_CHARACTERS = 100_000;
 
 export class Metrics {

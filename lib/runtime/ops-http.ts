@@ -10,7 +10,7 @@ import { checkListenAddress } from "./node/address.js";
 import { createHttpServer, listen } from "./node/listen.js";
 import { type Holding, MEGABYTE, MemoryLimit } from "./node/memory-limit.js";
 
-/** Memory for the metrics that clients have asked for and not read, all together. */
+/** Limit of the total bytes of metrics responses that clients have requested but not yet read. */
 const UNREAD_BYTES_MAX = 64 * MEGABYTE;
 
 export interface Check {
@@ -31,7 +31,7 @@ export interface OpsContent {
 
 export class OpsServer {
   readonly #server: Server;
-  /** Reading of the metrics that is in progress. */
+  /** Scrape in progress, or null. */
   #metrics: Promise<Buffer> | null = null;
   readonly #unread = new MemoryLimit(UNREAD_BYTES_MAX);
   readonly #holdings = new WeakMap<Socket, Holding>();
@@ -76,7 +76,7 @@ export class OpsServer {
     });
   }
 
-  /** Counts an answer until it is sent. Returns false if its connection is closed. */
+  /** Counts a response against the memory limit until it is sent. Returns false if its connection is closed. */
   #hold(socket: Socket, response: ServerResponse, byteCount: number): boolean {
     const holding = this.#holdings.get(socket);
     if (holding === undefined || !this.#unread.add(holding, byteCount)) return false;
@@ -84,7 +84,7 @@ export class OpsServer {
     return true;
   }
 
-  /** Requests that arrive together share one reading and its memory. */
+  /** Concurrent requests share one scrape and its buffer. */
   #metricsOf(content: OpsContent): Promise<Buffer> {
     this.#metrics ??= content
       .metrics()

@@ -1,20 +1,20 @@
-/** Lets the periodic work of a process share its wake-ups. An idle process spends most of its time on waking up. */
+/** Aligns a process's periodic timers, so that they share wake-ups. Waking up is most of an idle process's cost. */
 import type { Clock, Timer } from "./env.js";
 
-/** Fraction of the period by which a timer may fire early. The next one is then a whole period away. */
+/** Share of the period (at most of a tick) by which a timer may fire early. `untilNext` skips a deadline that near. */
 const EARLY_SHARE = 1 / 8;
 
 /** Interval in ms of periodic work in a busy process. */
 export const TICKER_MS = 100;
 /**
- * Interval in ms of heartbeats, renewals and ticks in an idle site. Twice this time must stay below the second after
- * which a replica counts as cut off, and once below the 500 ms for which a leader's quorum confirms leases.
+ * Interval in ms of heartbeats, lease renewals and ticks in an idle site. It must stay below half of the 1 s after
+ * which a replica counts as cut off, and below the 500 ms for which a leader's quorum confirms leases.
  */
 export const IDLE_TICKER_MS = 400;
 
 /**
  * Returns the time in ms until the next multiple of `periodMs`. Tasks with periods of 50, 100 and 500 ms then run in
- * the same event-loop iterations, and find the messages of other processes with such periods.
+ * the same event-loop iterations, and at the same time as other processes send their periodic messages.
  */
 export function untilNext(clock: Pick<Clock, "nowMs" | "phaseMs">, periodMs: number): number {
   const leftMs = periodMs - ((clock.nowMs() + (clock.phaseMs ?? 0)) % periodMs);
@@ -24,11 +24,11 @@ export function untilNext(clock: Pick<Clock, "nowMs" | "phaseMs">, periodMs: num
 export interface Rest {
   /** Interval in ms while the process is idle, a multiple of `TICKER_MS`. */
   readonly periodMs: number;
-  /** Asked before the tasks of each tick. Call `SharedTicker.wake` when it ends to hold. */
+  /** Called before the tasks of each tick. Call `SharedTicker.wake` when the process stops being idle. */
   readonly isIdle: () => boolean;
 }
 
-/** One timer for the periodic tasks of a process. It fires every `TICKER_MS`, and less often when that is idle. */
+/** One timer for a process's periodic tasks. It fires every `TICKER_MS`, or less often while the process is idle. */
 export class SharedTicker {
   readonly #clock: Clock;
   readonly #rest: Rest | null;
@@ -64,7 +64,7 @@ export class SharedTicker {
     };
   }
 
-  /** Ends a pause: the next tick comes as in a busy process. */
+  /** Leaves idle mode: the next tick comes at the next multiple of `TICKER_MS`. */
   wake(): void {
     if (this.#pauseMs > 0) this.#arm(TICKER_MS);
   }

@@ -1,4 +1,4 @@
-/** One of the two streams of `dual-stream.ts`, whose invariants it cites. */
+/** One of the two streams of `dual-stream.ts`. That file defines the invariants, such as (S3), that are cited here. */
 import type { AnantaError } from "../core/errors.js";
 import type { Channel, MessageStream, Method } from "./env.js";
 

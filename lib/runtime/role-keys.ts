@@ -1,12 +1,12 @@
 /**
- * Keys of a server's MUX and Host Agent (decision 175). Each follows from the server's key, and does not reveal it. By
- * a *grant*, the server's key says that such a key speaks for one of its roles. The role's certificate carries the
- * grant, so the Managers store nothing about these keys, and refuse them together with that of the server.
+ * Keys of a server's MUX and Host Agent (decision 175). Each is derived from the server's key, and does not reveal it.
+ * A *grant* is a signature by the server's key that binds a derived key to a role. The role's certificate carries the
+ * grant, so the Managers store nothing about derived keys, and revoking the server's key revokes them too.
  */
 import { createECDH, createPrivateKey, createPublicKey, hkdfSync } from "node:crypto";
 import { keyText, proofOf, provenKey } from "./key-proof.js";
 
-/** Roles that parse the packets of strangers. */
+/** Roles that get their own key, because they parse packets from untrusted sources. */
 export const KEYED_ROLES = ["mux", "host"] as const;
 export type KeyedRole = (typeof KEYED_ROLES)[number];
 
@@ -18,14 +18,14 @@ const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base6
 export interface RoleKey {
   /** PEM. */
   readonly key: string;
-  /** As `keyText`. */
+  /** Public key, encoded by `keyText`. */
   readonly publicKey: string;
   readonly grant: string;
 }
 
 /** `serverKey` is a private key as PEM. */
 export function roleKeyOf(serverKey: string, role: KeyedRole): RoleKey {
-  const secret = Buffer.from(createPrivateKey(serverKey).export({ format: "jwk" }).d!, "base64url"); // it is private
+  const secret = Buffer.from(createPrivateKey(serverKey).export({ format: "jwk" }).d!, "base64url"); // set if private
   const scalar = Buffer.from(hkdfSync("sha256", secret, "", `ananta role key ${role}`, SCALAR_BYTES));
   scalar[0]! &= 0x7f; // below the order of the curve
   const curve = createECDH("prime256v1");

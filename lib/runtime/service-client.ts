@@ -1,29 +1,29 @@
-/** Test traffic of this machine to services, for `ananta scope`. Tests have their own network. */
+/** Sends test traffic from this machine to services, for `ananta scope`. Tests use a simulated implementation. */
 export interface ServiceClient {
   /** IP addresses of this machine's interfaces. */
   addresses(): readonly string[];
   /** Opens a TCP connection to an IP address, watches it for a moment, and closes it. Never rejects. */
   connect(address: string, port: number, timeoutMs: number): Promise<Trial>;
-  /** Chooses the local port of a datagram before it is sent. Rejects if this machine has no route. */
+  /** Opens a UDP socket, so that the source port is known before sending. Rejects if this machine has no route. */
   openUdp(address: string, port: number): Promise<UdpTrial>;
 }
 
 export interface UdpTrial {
   readonly source: string;
   readonly sourcePort: number;
-  /** Sends one datagram and waits for the first answer. `refused`: the machine reports that nothing listens. */
+  /** Sends one datagram and waits for the first answer. `refused`: the peer reports that nothing listens. */
   send(payload: Uint8Array, timeoutMs: number): Promise<"answered" | "refused" | "silent">;
   close(): void;
 }
 
 /**
- * Result of a connection. `refused`: the answer to the SYN was a reset. `silent`: no answer in time. `unreachable`: the
- * machine has no route, or a router reported an error. `reset`: it was open, and the other end reset it at once.
+ * Result of a test connection. `refused`: the SYN was answered with a reset. `silent`: no answer in time.
+ * `unreachable`: no local route, or a router reported an error. `reset`: the peer reset it right after the handshake.
  */
 export type TrialResult = "open" | "reset" | "refused" | "silent" | "unreachable";
 
 export interface Trial {
-  /** This end of the connection, as the machine itself sees it; "" and 0: it could not send a packet. */
+  /** Local address and port of the connection, before any NAT; "" and 0: no packet could be sent. */
   readonly source: string;
   readonly sourcePort: number;
   readonly result: TrialResult;

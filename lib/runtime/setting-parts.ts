@@ -13,7 +13,7 @@ export const processName = z
 
 export const clusterId = z.string().regex(/^[0-9a-f]{32}$/, "is not 32 hex digits");
 
-/** Path of a process's data. It also becomes part of a systemd unit. */
+/** Path of a process's data folder. Control characters are refused, because it is written into a systemd unit. */
 export const folderPath = z
   .string()
   .min(1)
@@ -64,7 +64,7 @@ export const uplinkFields = {
   router: ipAddress.optional(),
   routerIpv6: ipAddress.optional(),
   mtu: z.number().int().min(1_280).max(65_535).optional(),
-  /** True if the kernel forwards the packets of known flows. */
+  /** True if eBPF programs in the kernel forward the packets of offloaded flows. */
   fast: z.boolean().default(true),
 };
 

@@ -30,7 +30,7 @@ function hostOf(address: string): string | null {
 
 const DERIVED_DEFAULTS = new WeakMap<z.core.$ZodType, string>();
 
-/** An optional setting whose value the process works out if it is missing. `--help` prints `text` beside its type. */
+/** Marks an optional setting whose default is computed at run time. `--help` prints `text` beside its type. */
 export function derived<Setting extends z.ZodType>(setting: Setting, text: string): z.ZodOptional<Setting> {
   const optional = setting.optional();
   DERIVED_DEFAULTS.set(optional, text);
@@ -128,7 +128,7 @@ function fromText(text: string, schema: z.core.$ZodType | undefined): unknown {
 
 interface SettingsFile {
   readonly values: Readonly<Record<string, unknown>>;
-  /** Line of a setting, or of the nearest one around it that is written. */
+  /** Returns the line number of a setting, or of the nearest enclosing setting that the file contains. */
   readonly lineOf: (path: readonly PropertyKey[]) => number;
 }
 
@@ -141,7 +141,7 @@ export function readText(file: string): string {
   }
 }
 
-/** Maximum length of a settings file, far more than that of a host with all its backends. */
+/** Maximum size of a settings file, far more than a host with all its backends needs. */
 const FILE_MEGABYTES_MAX = 4;
 
 function textOnDisk(file: string): string {

@@ -1,6 +1,6 @@
 /**
- * Receiving half of a `MessageStream`, shared by the real and the virtual network. It has one listener, keeps earlier
- * events for it in order, and reports `closed` exactly once as the last event. The listener is never called from inside
+ * Receiving half of a `MessageStream`, shared by the real and the virtual network. It buffers events in order until the
+ * listener is set, and reports `closed` exactly once as the last event. The listener is never called from inside
  * `listen`, `send` or `end` of the same stream.
  */
 import type { AnantaError } from "../core/errors.js";

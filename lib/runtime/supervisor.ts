@@ -1,6 +1,6 @@
 /**
- * Reports the life of this process to the service manager that started it. systemd restarts a process whose event loop
- * has stopped, and `systemctl status` shows what keeps it from being ready.
+ * Sends readiness, status and watchdog messages to systemd (sd_notify). systemd restarts a process whose event loop
+ * hangs, and `systemctl status` shows why a process is not ready.
  */
 import { AnantaError } from "../core/errors.js";
 import type { serviceManager } from "../linux/service-manager.js";
@@ -19,8 +19,8 @@ export interface Supervisor {
 }
 
 /**
- * Removes the service manager's variables from `variables`, so that child processes do not report, too. Null: the
- * process was started by something else.
+ * Removes systemd's variables from `variables`, so that child processes do not report, too. Returns null if systemd
+ * expects no messages from this process.
  */
 export async function supervisorOf(variables: NodeJS.ProcessEnv): Promise<Supervisor | null> {
   const { NOTIFY_SOCKET: address, WATCHDOG_USEC: microseconds, WATCHDOG_PID: pid } = variables;

@@ -1,4 +1,4 @@
-/** Order of rows of traffic, by which hosts select their busiest clients and the Managers sort their answers. */
+/** Sort order of traffic rows. Hosts use it to select their busiest clients, and Managers to sort their answers. */
 import { type Counts, resetsOf } from "../dataplane/traffic-counts.js";
 import { ananta } from "../../proto/gen/wire.js";
 

@@ -1,7 +1,4 @@
-/**
- * Client of the Managers for the site's launcher, demo and workloads. It returns results in the form in which they are
- * shown.
- */
+/** Client of the Managers for the site's launcher, demo and workloads. It converts results into a form for display. */
 import { Client, type CallOptions, type ReplicaStatus } from "../../lib/client/client.js";
 import { operator, snat } from "../../lib/client/methods.js";
 import type { ApiObject } from "../../lib/client/object-client.js";
@@ -65,7 +62,7 @@ export interface HostView {
   readonly name: string;
   readonly dips: readonly string[];
   readonly connectedHere: boolean;
-  /** Sentence of the leader about a host that does not answer; empty: it answers. */
+  /** The leader's explanation of why the host counts as silent; empty: the host answers. */
   readonly silent: string;
 }
 
@@ -95,8 +92,8 @@ export interface CallLimits {
 }
 
 /**
- * Pause in ms between two rounds over all endpoints. An election takes 100 to 300 ms, so the first round after it is
- * close.
+ * Pause in ms between two rounds over all endpoints. It is short compared with an election (100 to 300 ms), so a new
+ * leader is found almost at once.
  */
 const ROUND_PAUSE_MS = 10;
 const DEFAULT_LIMITS: CallLimits = { deadlineMs: 20_000, hedgeMs: 1_000 };

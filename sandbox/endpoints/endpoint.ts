@@ -1,8 +1,8 @@
 /**
- * [pure] One end of flows: a backend behind a VIP, an external client, or an external server. It has one
- * address, listens on ports, opens connections, and checks every packet as strictly as a kernel.
+ * [pure] A simulated IP node: a backend behind a VIP, an external client, or an external server. It has one address,
+ * listens on ports, opens connections, and checks every packet as strictly as a kernel.
  *
- * Packets enter through `receive` and leave through `transmit`. Each call brings the time. The owner calls `tick`
+ * Packets enter through `receive` and leave through `transmit`. The caller passes in the current time, and calls `tick`
  * every few tens of milliseconds.
  */
 import { HEALTH_CHECK_SOURCES } from "../../agent/dataplane/reserved.js";
@@ -16,9 +16,9 @@ import { readPacket, reverse, writeTcp, writeUdp, type BadPacket, type Tuple } f
 export interface EndpointCounters {
   packetsIn: number;
   packetsOut: number;
-  /** Number of resets sent for segments of no connection, or of another one. */
+  /** Number of resets sent for segments that match no connection, or that acknowledge the wrong SYN. */
   resetsSent: number;
-  /** Number of packets for another address than ours, which were rewritten wrongly on their way. */
+  /** Number of packets received for a foreign address, which means that they were rewritten wrongly in transit. */
   misdelivered: number;
   retransmissions: number;
   readonly bad: Map<BadPacket, number>;
@@ -41,7 +41,7 @@ export interface TcpHandle {
   /** Number of bytes that were given to `send`, and that the peer has not acknowledged yet. */
   unacknowledgedBytes(): number;
   close(): void;
-  /** Resets the connection. The application gets the end "reset". */
+  /** Resets the connection. The application's `ended` is called with "reset". */
   abort(): void;
 }
 
@@ -159,7 +159,7 @@ export class Endpoint {
         return;
       case "udp":
       case "tcp":
-        // A health check also tries the floating VIPs, which this machine does not have.
+        // Health checks are also sent to floating VIPs, which this endpoint does not have. That is not an error.
         if (read.tuple.destination !== this.address) this.counters.misdelivered += isHealthCheck(read.tuple) ? 0 : 1;
         else if (read.kind === "tcp") this.#receiveTcp(read.tuple, read.segment);
         else this.#receiveUdp(read.tuple, read.payload);

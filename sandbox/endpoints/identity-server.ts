@@ -19,7 +19,7 @@ export interface Answer {
   readonly request: string;
 }
 
-/** Maximum length of a line without its end. */
+/** Maximum length of a line without its newline. */
 const LINE_BYTES_MAX = 512;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();

@@ -11,8 +11,8 @@
  * carries the acknowledgement of the request, as real stacks do with delayed acknowledgements.
  *
  * (T1) sndUna <= sndNxt <= sndMax, modulo 2^32; `unacked[0]` is the byte at sndUna once the SYN is acknowledged.
- * (T2) Bytes reach the application once and in order. Segments behind a gap wait until it is filled, at most a window
- * of them. After a time-out, the sender repeats everything from sndUna (go-back-N).
+ * (T2) Bytes reach the application once and in order. Out-of-order segments are buffered, up to one window, until the
+ * gap is filled. After a time-out, the sender retransmits everything from sndUna (go-back-N).
  * (T3) `deadlineMs` is set exactly while something is unacknowledged, or a closed connection lingers.
  * (T4) "broken" is reported at most once, and nothing after it.
  */
@@ -96,8 +96,8 @@ export function resetFor(segment: TcpSegment): TcpSegment | null {
 }
 
 /**
- * Returns the reset for a segment that acknowledges something else than this side's SYN during the handshake, or null
- * (RFC 9293 §3.10.7.3 and §3.10.7.4). One of both ends then knows an older connection, or one with another machine.
+ * Returns the reset for a segment that acknowledges anything but this side's SYN during the handshake, or null
+ * (RFC 9293 §3.10.7.3 and §3.10.7.4). That segment belongs to an older connection, or to one with another peer.
  */
 export function refusalOf(connection: TcpConnection, segment: TcpSegment): TcpSegment | null {
   const { state, iss, rcvNxt } = connection;
@@ -120,7 +120,7 @@ export function send(connection: TcpConnection, bytes: Uint8Array): boolean {
   return true;
 }
 
-/** Ends this side in order, after what was queued. Safe to call twice. */
+/** Closes this side: the FIN follows the queued data. Safe to call twice. */
 export function close(connection: TcpConnection): void {
   switch (connection.state) {
     case "syn-sent":
@@ -156,7 +156,7 @@ export function abort(connection: TcpConnection): TcpSegment | null {
     : { seq: sndMax, ack: connection.rcvNxt, flags: RST | ACK, window: 0, mss: null, payload: NO_BYTES };
 }
 
-/** Does what is due at `nowMs`: repeats from sndUna, gives up, or ends TIME-WAIT. */
+/** Handles an expired timer: retransmits from sndUna, gives up, or ends TIME-WAIT or FIN-WAIT-2. */
 export function tick(connection: TcpConnection, nowMs: number, events: TcpEvent[]): void {
   if (connection.deadlineMs === null || nowMs < connection.deadlineMs) return;
   connection.deadlineMs = null;
@@ -227,6 +227,6 @@ export function flush(connection: TcpConnection, nowMs: number, emit: (segment: 
   }
 }
 
-/** States after the own FIN was acknowledged. sndUna is then behind the FIN, and nothing is sent. */
+/** True in the states after this side's FIN was acknowledged. sndUna is then past the FIN, and nothing is sent. */
 const isFinAcknowledged = (connection: TcpConnection): boolean =>
   connection.state === "fin-wait-2" || connection.state === "time-wait";

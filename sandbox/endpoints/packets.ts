@@ -1,8 +1,8 @@
 /**
- * [pure] IPv4, IPv6, TCP and UDP as the machines at both ends of a flow read and write them (RFC 791, 8200, 9293, 768).
+ * [pure] IPv4, IPv6, TCP and UDP as the simulated endpoints read and write them (RFC 791, 8200, 9293, 768).
  *
- * Written apart from `lib/packet/` on purpose: MUXes and Host Agents rewrite with that code, and these machines judge
- * what comes out. One wrong checksum routine shared by both would agree with itself.
+ * Independent of `lib/packet/` on purpose: MUXes and Host Agents rewrite packets with that code, and the endpoints
+ * verify the result. A bug in a shared checksum routine would go unnoticed.
  *
  * Invariant: `readPacket` accepts only what a strict receiver would: right lengths, right checksums.
  */
@@ -140,7 +140,7 @@ function readUdp(envelope: Envelope): ReadPacket {
   if (body.length < UDP_HEADER_BYTES) return bad("malformed");
   const view = viewOf(body);
   if (view.getUint16(4) !== body.length) return bad("malformed");
-  // Zero means that the sender computed none (RFC 768). IPv6 requires a checksum (RFC 8200 §8.1).
+  // Zero means that the sender computed no checksum (RFC 768). IPv6 requires one (RFC 8200 §8.1).
   const hasNone = view.getUint16(6) === 0 && addresses.length === 8;
   if (!hasNone && (view.getUint16(6) === 0 || checksumOf(envelope) !== 0xffff)) return bad("bad_udp_checksum");
   return { kind: "udp", tuple: tupleOf(envelope, view), payload: body.subarray(UDP_HEADER_BYTES) };
@@ -251,7 +251,7 @@ function newPacket(
   return { packet, envelope: { source, destination, protocol, addresses, body: packet.subarray(headerBytes) } };
 }
 
-/** Bytes of the addresses in recent packets, of which there are few. */
+/** Cache of addresses in binary form. Packets use only a few distinct addresses. */
 const addressBytes = new Map<IpAddress, Uint8Array>();
 const ADDRESSES_MAX = 4_096;
 

@@ -1,6 +1,6 @@
 /**
- * `ServiceClient` of machines that are endpoints of a network in memory or of the built-in one. They send to addresses
- * of their own family.
+ * `ServiceClient` on simulated endpoints, in a test's in-memory network or the built-in network of `npm start`. Each
+ * endpoint sends only to addresses of its own family.
  */
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
 import type { Port } from "../../lib/core/brands.js";
@@ -12,10 +12,10 @@ import type { Endpoint } from "./endpoint.js";
 /** Time in ms for which an open connection is watched, as on a real machine. */
 const WATCH_MS = 200;
 
-/** Maximum time in ms for closing a connection. Then it is reset. */
+/** Maximum time in ms for an orderly close, after which the connection is reset. */
 const CLOSE_MS = 200;
 
-/** `machine`: one endpoint for each family that it has. */
+/** `machine` has the simulated client's endpoints, one per address family. */
 export function endpointServices(machine: readonly Endpoint[], clock: Clock): ServiceClient {
   const routeTo = (text: string) => {
     const destination = parseIpAddress(text);

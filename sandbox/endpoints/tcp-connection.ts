@@ -18,7 +18,7 @@ export interface TcpSegment {
   readonly payload: Uint8Array;
 }
 
-/** States of RFC 9293 §3.3.2. LISTEN belongs to the endpoint, and CLOSED is only the end. */
+/** States of RFC 9293 §3.3.2. `Endpoint` implements LISTEN, and CLOSED occurs only as the final state. */
 export type TcpState =
   | "syn-sent"
   | "syn-received"
@@ -57,7 +57,7 @@ export interface TcpConnection {
   /** Sequence number after the highest one ever sent, the upper limit of an acknowledgement. */
   sndMax: number;
   rcvNxt: number;
-  /** Segments that arrived before the one at rcvNxt, in any order. */
+  /** Buffered out-of-order segments (beyond rcvNxt), unsorted. */
   early: TcpSegment[];
   readonly settings: TcpSettings;
   /** Largest payload in bytes that the peer accepts. */
@@ -66,13 +66,13 @@ export interface TcpConnection {
   unacked: Uint8Array;
   finQueued: boolean;
   ackPending: boolean;
-  /** Present retransmission time-out in ms: the estimate, doubled with each repetition. */
+  /** Current retransmission time-out in ms: the estimate, doubled with each retransmission. */
   rtoMs: number;
   /** Smoothed round trip and its variation (RFC 6298 §2); null before the first sample. */
   rtt: { smoothedMs: number; variationMs: number } | null;
   /**
-   * Segment that is timed: its end and the time it was sent. Null when none is, or when it was repeated (Karn's
-   * algorithm).
+   * Segment whose round trip is being measured: its end and its send time. Null if there is none, or if it was
+   * retransmitted (Karn's algorithm).
    */
   timed: { readonly end: number; readonly sentMs: number } | null;
   /** Time in ms at which `tick` has something to do, or null. */
@@ -82,11 +82,11 @@ export interface TcpConnection {
   retransmissions: number;
 }
 
-/** Upper bound of the time-out, so that a path that returns is noticed within a few seconds. */
+/** Upper bound of the retransmission time-out, so that a restored path is noticed within a few seconds. */
 export const RTO_MAX_MS = 5_000;
 /** A connection is broken when data is outstanding without progress for this time. */
 export const GIVE_UP_MS = 30_000;
-/** Length of TIME-WAIT. RFC 9293 asks for two MSL; ports are reused slowly here, and the peer repeats its FIN less. */
+/** Length of TIME-WAIT. RFC 9293 asks for two MSL; less is enough here: ports are reused slowly, and RTOs are short. */
 export const TIME_WAIT_MS = 2 * RTO_MAX_MS;
 /** Receive window, and the limit of bytes sent ahead of an acknowledgement. */
 export const WINDOW_BYTES = 32_768;
@@ -101,7 +101,7 @@ export const NO_BYTES = new Uint8Array(0);
 export const distance = (a: number, b: number): number => (a - b) | 0;
 export const plus = (seq: number, bytes: number): number => (seq + bytes) >>> 0;
 
-/** For `rtoMinMs`, RFC 6298 says 1 s; on one machine a lost packet would hide a failover. */
+/** RFC 6298 sets `rtoMinMs` to 1 s, but the stall after one lost packet would then mask the time of a failover. */
 export const TCP_SETTINGS: TcpSettings = { ownMss: MSS_BYTES, rtoMinMs: 200 };
 
 /** Length in sequence space: SYN and FIN count one each. */
@@ -121,6 +121,6 @@ export function enterClosed(connection: TcpConnection): void {
 }
 
 export function breakOff(connection: TcpConnection, reason: BrokenReason, events: TcpEvent[]): void {
-  enterClosed(connection); // (T4): a closed connection takes and emits nothing
+  enterClosed(connection); // (T4): a closed connection neither receives nor sends
   events.push({ kind: "broken", reason });
 }

@@ -20,7 +20,7 @@ import {
   WINDOW_BYTES,
 } from "./tcp-connection.js";
 
-/** Maximum number of early segments; a full window of usual ones is less. */
+/** Maximum number of buffered out-of-order segments. A full window has fewer full-sized segments. */
 const EARLY_MAX = 64;
 
 const mayReceive = (state: TcpState): boolean =>
@@ -35,7 +35,7 @@ export function receive(connection: TcpConnection, segment: TcpSegment, nowMs: n
   }
   const offset = distance(segment.seq, connection.rcvNxt);
   const length = segmentLength(segment);
-  // An old duplicate is answered with the present state. When it is the peer's SYN, the handshake is repeated.
+  // An old duplicate is answered with an ACK. A duplicate of the peer's SYN is answered with the SYN-ACK again.
   if (offset >= WINDOW_BYTES || (offset < 0 && offset + length <= 0)) {
     if ((segment.flags & RST) !== 0) return;
     if (connection.state === "syn-received" && (segment.flags & SYN) !== 0) connection.sndNxt = connection.iss;
@@ -44,7 +44,7 @@ export function receive(connection: TcpConnection, segment: TcpSegment, nowMs: n
     return;
   }
   if ((segment.flags & RST) !== 0) {
-    // RFC 5961 §3.2: only the exact next byte resets; others are asked to confirm.
+    // RFC 5961 §3.2: only an RST at exactly rcvNxt resets. Any other RST in the window gets a challenge ACK.
     if (offset !== 0) connection.ackPending = true;
     else if (connection.state === "time-wait" || connection.state === "last-ack" || connection.state === "closing")
       finish(connection, events);
@@ -119,7 +119,7 @@ function progress(connection: TcpConnection, ack: number, nowMs: number): void {
 
 /**
  * Updates the estimate by RFC 6298 §2 and §3. Only a segment that was sent once is a sample, and a doubled time-out
- * stays until there is one. Without this rule a busy machine would get every request again and again.
+ * stays until the next sample. Without this rule, every request would be retransmitted repeatedly on a busy machine.
  */
 function sampleRoundTrip(connection: TcpConnection, ack: number, nowMs: number): void {
   const { timed, rtt, settings } = connection;
@@ -137,7 +137,7 @@ function sampleRoundTrip(connection: TcpConnection, ack: number, nowMs: number):
   connection.rtoMs = Math.min(RTO_MAX_MS, Math.max(settings.rtoMinMs, next.smoothedMs + 4 * next.variationMs));
 }
 
-/** Takes payload and FIN, in order only (T2). */
+/** Delivers payload and FIN in order, and buffers segments that arrive out of order (T2). */
 function take(connection: TcpConnection, segment: TcpSegment, nowMs: number, events: TcpEvent[]): void {
   if (segment.payload.length === 0 && (segment.flags & FIN) === 0) return;
   connection.ackPending = true;
@@ -155,10 +155,10 @@ function take(connection: TcpConnection, segment: TcpSegment, nowMs: number, eve
   }
 }
 
-/** Takes a segment that begins at rcvNxt or before it. */
+/** Delivers a segment that begins at or before rcvNxt. */
 function takeNext(connection: TcpConnection, segment: TcpSegment, nowMs: number, events: TcpEvent[]): void {
   const end = distance(plus(segment.seq, segmentLength(segment)), connection.rcvNxt);
-  if (end <= 0) return; // all of it was taken before
+  if (end <= 0) return; // the whole segment is a duplicate
   const offset = distance(segment.seq, connection.rcvNxt);
   const fresh = segment.payload.subarray(Math.min(-offset, segment.payload.length));
   if (fresh.length > 0) {

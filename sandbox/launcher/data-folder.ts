@@ -7,7 +7,7 @@
  *       config/        one JSON file per child, written at every start
  *       certificates/  one folder per child, made at the first start
  *       log/           one file per child
- *       manager-1/ ... what the children keep
+ *       manager-1/ ... data folder of each child
  *
  * Invariant: `formed` is written only after the cluster has answered a write, and only before that are replicas told to
  * format an empty folder. A replica that comes back with an empty folder later has lost its state and must not vote.
@@ -40,8 +40,8 @@ export class LauncherError extends Error {
 }
 
 /**
- * Creates a folder step by step. Node's recursive mkdir never ends where a file system answers ENOENT for a new
- * folder, as /proc does.
+ * Creates a folder and its parents one by one. Node's recursive mkdir loops forever where a file system answers ENOENT
+ * for a new folder, as /proc does.
  */
 function makeFolder(path: string): void {
   if (existsSync(path)) return;
@@ -149,7 +149,7 @@ export class DataFolder {
       return null; // the file is gone, or was never complete
     }
     if (!isAlive(holder.pid)) return null;
-    // A pid that the system has assigned again belongs to a process that started later.
+    // If the start time differs, the pid has been reused by another process.
     const started = startOf(holder.pid);
     return holder.started !== null && started !== null && holder.started !== started ? null : holder.pid;
   }

@@ -1,18 +1,18 @@
 /**
- * Order of the site's processes when processor time is short. The launcher is the network between all of them. If it
- * had to wait for them, packets would queue up, time out, and be sent again.
+ * CPU priorities of the site's processes. The launcher carries all packets between them, so it has the highest. If it
+ * had to wait for a CPU, packets would queue up, time out, and be retransmitted.
  */
 import { writeFile } from "node:fs/promises";
 import { getPriority, setPriority } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
 /**
- * Nice value of the other processes above that of the launcher. Each gets a third of the launcher's share when both
- * want more than there is.
+ * Increase of the children's nice value over the launcher's. Under CPU contention, each child gets a third as much CPU
+ * time as the launcher.
  */
 const NICER = 5;
 const NICE_MAX = 19;
-/** The kernel permits users about ten changes per second in all. */
+/** Pause between attempts. Linux allows unprivileged users about ten autogroup changes per second, system-wide. */
 const RETRY_MS = 110;
 const TRIES_MAX = 50;
 
@@ -25,7 +25,7 @@ export async function giveWay(pid: number): Promise<void> {
   try {
     setPriority(pid, nice);
   } catch {
-    return; // it has ended
+    return; // the process has ended
   }
   for (let left = TRIES_MAX; left > 0; left--) {
     try {

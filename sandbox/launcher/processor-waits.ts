@@ -8,7 +8,7 @@ export function processorWaits(pids: readonly number[]): ReadonlyMap<number, num
     try {
       waits.set(pid, Number(readFileSync(`/proc/${pid}/schedstat`, "latin1").split(" ")[1]) / 1e6);
     } catch {
-      // it has ended
+      // the process has ended
     }
   }
   return waits;

@@ -1,6 +1,6 @@
 /**
- * Certificates of the embedded site, made at its first start: an authority, and one folder for each process, with its
- * name, and for `operator`.
+ * Certificates of the embedded site, created at its first start: a CA, one folder named after each process, and one
+ * for `operator`.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";

@@ -32,7 +32,7 @@ export type ChildEvent =
       readonly name: string;
       readonly pid: number;
       readonly reason: string;
-      /** True: `killAndHold` or `endAndHold` has ended it. */
+      /** True: `killAndHold` or `endAndHold` ended the child. */
       readonly isHeld: boolean;
       readonly next: "restart" | "stays-down";
     };
@@ -91,7 +91,7 @@ export class Supervisor {
     for (const name of this.#children.keys()) this.start(name);
   }
 
-  /** Starts a child unless it runs, and ends a hold. */
+  /** Starts a child unless it is running, and undoes `killAndHold` or `endAndHold`. */
   start(name: string): void {
     const child = this.#child(name);
     child.held = false;

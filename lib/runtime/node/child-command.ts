@@ -1,13 +1,13 @@
 /**
- * Runs a command of a process's own settings. It has no shell, none of the process's capabilities, niceness, variables
- * and files, and a session of its own, whose processes end with it.
+ * Runs a command that the process's own settings name. The command runs without a shell, in its own session, and
+ * inherits no capabilities, niceness, environment or files. All processes of the session are killed when it ends.
  */
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority } from "node:os";
 
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/** Number of characters that are kept of each stream of output. */
+/** Number of characters kept from each of stdout and stderr. */
 const OUTPUT_MAX = 1_024;
 
 interface ChildCommand {
@@ -16,9 +16,9 @@ interface ChildCommand {
 }
 
 export interface CommandEnd {
-  /** Null: a signal has ended it, or it could not be started. */
+  /** Exit code. Null: the command was killed by a signal, or could not be started. */
   readonly code: number | null;
-  /** Its first line of output, or else a sentence on how it ended. */
+  /** First line of the command's output, or else a sentence on how it ended. */
   readonly reason: string;
 }
 
@@ -35,7 +35,7 @@ export interface CommandRun {
 /** Both functions of the result kill the command. `expire` reports that as a timeout. */
 export type RunCommand = (run: CommandRun) => { readonly cancel: () => void; readonly expire: () => void };
 
-/** `hideFiles` keeps open files from children. */
+/** `hideFiles` is called before each spawn, to mark this process's open files close-on-exec. */
 export function commandRunner(hideFiles?: () => void): RunCommand {
   const groups = new Map<string, string>();
   return ({ title, command, variables, ended }) => {
@@ -85,7 +85,7 @@ function commandLine({ argv, user }: ChildCommand, groups: Map<string, string>):
   return [...withoutPriority(), "setpriv", ...identity, "--inh-caps=-all", "--ambient-caps=-all", "--", ...argv];
 }
 
-/** Returns the programs that undo this process's advantage with the scheduler and the OOM killer, if it has one. */
+/** Returns wrapper commands that reset a negative nice value or OOM score adjustment, which a child would inherit. */
 function withoutPriority(): readonly string[] {
   const nice = getPriority();
   const isSpared = Number(readProc(() => readFileSync("/proc/self/oom_score_adj", "latin1"))) < 0;
@@ -116,7 +116,7 @@ function killGroup(group: number): void {
   }
 }
 
-/** Process groups in the session of this leader. A server has thousands of processes, so only younger ones are read. */
+/** Process groups in the leader's session. A server has thousands of processes, so only newer pids are read. */
 function groupsOfSession(leader: number): ReadonlySet<number> {
   const newest = Number(readProc(() => readFileSync("/proc/loadavg", "latin1"))?.split(" ")[4] ?? Infinity);
   // Process ids wrap around.
@@ -140,7 +140,7 @@ function readProc<T>(read: () => T): T | null {
   }
 }
 
-/** The first line that is not empty, without characters that would control an operator's terminal. */
+/** Returns the first non-empty line, without control characters, which could affect an operator's terminal. */
 const firstLine = (text: string): string | null =>
   /\S[^\n]*/
     .exec(text)?.[0]

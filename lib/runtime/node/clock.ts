@@ -6,7 +6,7 @@ const TIMEOUT_MS_MAX = 2 ** 31 - 1;
 
 export const nodeClock: Clock = {
   nowMs: () => performance.now(),
-  phaseMs: performance.timeOrigin, // read once: a step of the wall clock costs only the shared wake-ups
+  phaseMs: performance.timeOrigin, // read once: a wall clock step only misaligns the processes' timers
   wallMs: () => Date.now(),
   setTimer: (delayMs, callback) => {
     if (delayMs > TIMEOUT_MS_MAX) return longTimer(delayMs, callback);

@@ -1,26 +1,26 @@
 /**
- * Limit of the connections that all listeners of a process accept together, so that files remain for its log and its
- * own connections. A connection is in one of two rooms:
+ * Limits the connections that all listeners of a process accept together, so that file descriptors remain for its
+ * log and its outgoing connections. A connection is in one of two groups (`Room`), each with its own limit:
  *
- *     accepted --> strangers --valid certificate, or first call of the API in plain text--> callers
+ *     accepted --> unauthenticated --valid certificate, or first API call in plain text--> callers
  *
- * (L1) A full room never refuses the newcomer. It closes a connection of the address that has most in that room: the
- *      one that has been unused longest. So whoever leaks connections loses only their own.
- * (L2) Strangers never take the place of callers. Clients of DNS, metrics and health checks always stay strangers.
+ * (L1) A full group never refuses a new connection. It closes the least recently used connection of the address that
+ *      has the most in the group. A client that leaks connections therefore loses only its own.
+ * (L2) Unauthenticated connections never evict callers. Clients of DNS, metrics and health pages stay unauthenticated.
  */
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { PROCESS_BYTES } from "./memory-limit.js";
 
-/** Maximum numbers of connections, whatever the limit of files. */
+/** Maximum numbers of connections, however high the limit of open files is. */
 const UNAUTHENTICATED_MAX = 4_096;
 const CALLERS_MAX = 32_768;
 /** Approximate memory of a connection without calls. */
 const CONNECTION_BYTES = 50_000;
-/** Limit of open files that is assumed where the system does not tell it. */
+/** Limit of open files to assume if /proc/self/limits cannot be read. */
 const FILES_UNKNOWN = 8_192;
 
-/** Ends of a connection, as a socket and the TLS socket or HTTP/2 session above it report them. */
+/** Addresses and ports of a connection, as a socket and the TLS socket or HTTP/2 session above it report them. */
 type Ends = {
   readonly [Name in "localAddress" | "localPort" | "remoteAddress" | "remotePort"]?: Socket[Name] | undefined;
 };
@@ -36,13 +36,13 @@ interface Accepted extends Connection {
 }
 
 export class ConnectionLimit {
-  /** Maximum number of connections and name look-ups that clients can make the process begin. */
+  /** Maximum number of concurrent outgoing connections and DNS look-ups that clients can cause. */
   readonly outgoingMax: number;
   readonly #unauthenticated: Room;
   readonly #callers: Room;
   readonly #byEnds = new Map<string, Accepted>();
 
-  /** `filesMax` is the process's limit of open files. A quarter of them stays free, and most of `bytesMax`. */
+  /** `filesMax` is the process's limit of open files. A quarter of the files and most of `bytesMax` stay unused. */
   constructor(filesMax: number, bytesMax = Infinity) {
     const fitting = bytesMax / CONNECTION_BYTES;
     this.outgoingMax = Math.floor(filesMax / 8);
@@ -50,7 +50,7 @@ export class ConnectionLimit {
     this.#callers = new Room(Math.floor(Math.min(CALLERS_MAX, filesMax / 2, fitting / 4)));
   }
 
-  /** Numbers of connections that were closed to make room. */
+  /** Numbers of connections that were evicted from each group. */
   get closed(): { readonly unauthenticated: number; readonly callers: number } {
     return { unauthenticated: this.#unauthenticated.closedCount, callers: this.#callers.closedCount };
   }
@@ -68,7 +68,7 @@ export class ConnectionLimit {
     });
   }
 
-  /** Moves the connection to the callers. Returns null if it is closed. */
+  /** Moves a connection to the group of callers. Returns null if the connection is closed. */
   promote(ends: Ends): Connection | null {
     const connection = this.#byEnds.get(keyOf(ends));
     if (connection === undefined) return null;
@@ -76,7 +76,7 @@ export class ConnectionLimit {
     return connection;
   }
 
-  /** Counts a call on a caller's connection until the call closes. Null: the connection is closed. */
+  /** Counts a call on a caller's connection until the call closes. A null `connection` (closed) is ignored. */
   countCall(connection: Connection | null, call: { once(event: "close", listener: () => void): unknown }): void {
     if (connection === null) return;
     connection.callCount++;
@@ -84,9 +84,9 @@ export class ConnectionLimit {
     call.once("close", () => connection.callCount--);
   }
 
-  /** Notes that a caller's connection was used just now. */
+  /** Marks a caller's connection as the most recently used. */
   used(connection: Connection): void {
-    this.#callers.moveToEnd(connection as Accepted); // `promote` has returned it
+    this.#callers.moveToEnd(connection as Accepted); // every `Connection` comes from `promote`
   }
 }
 
@@ -96,9 +96,9 @@ const keyOf = ({ localAddress, localPort, remoteAddress, remotePort }: Ends): st
 class Room {
   closedCount = 0;
   readonly #sizeMax: number;
-  /** Connections of each address, the one that has been unused longest first. */
+  /** Connections of each address, least recently used first. */
   readonly #byAddress = new Map<string, Set<Accepted>>();
-  /** Entries of `#byAddress` by their size less one. The last set is not empty. */
+  /** Values of `#byAddress`, indexed by their size minus one. The last set is not empty. */
   readonly #bySize: Set<Set<Accepted>>[] = [];
   #size = 0;
 
@@ -116,7 +116,7 @@ class Room {
     this.#size++;
   }
 
-  /** Returns false if the connection is not here. */
+  /** Removes a connection. Returns false if it is not in this group. */
   leave(connection: Accepted): boolean {
     const own = this.#byAddress.get(connection.address);
     if (own?.delete(connection) !== true) return false;
@@ -136,7 +136,7 @@ class Room {
   #closeOne(): void {
     const [largest = []] = this.#bySize.at(-1) ?? [];
     let chosen: Accepted | null = null;
-    // If all have calls, the latest one goes: the older ones are the streams that have served for long.
+    // If all connections have calls, evict the last one: the older ones carry the long-lived streams.
     for (chosen of largest) if (chosen.callCount === 0) break;
     if (chosen === null) return;
     this.leave(chosen);
@@ -153,7 +153,5 @@ function filesMax(): number {
   }
 }
 
-/**
- * Limit of this process. Node.js raises the limit of files to the hard one at its start; it is read once after that.
- */
+/** This process's connection limit. Node.js raises RLIMIT_NOFILE to the hard limit at start, so it is read once. */
 export const connectionLimit = new ConnectionLimit(filesMax(), PROCESS_BYTES);

@@ -93,8 +93,8 @@ function localAddress(address: string, port: number): string {
 }
 
 /**
- * Column "drops" of the socket's line; null: not reported. Reads one small file synchronously, without the threads that
- * fsync needs.
+ * Returns the column "drops" of the socket's line in /proc/net/udp; null: not reported. The read is synchronous, so it
+ * uses none of the threads that fsync needs.
  */
 function lostBy(table: string, local: string): number | null {
   try {

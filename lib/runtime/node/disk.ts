@@ -5,9 +5,9 @@ import type { Disk, DiskFile } from "../env.js";
 import { ifAbsent, storageFailure, systemCode } from "./file-errors.js";
 import { type DamageLog, openStore } from "./store/open-store.js";
 
-/** Mode of new files. Snapshots have a key of the site, and captures have data of users. */
+/** Mode of new files. Snapshots contain a site key, and captures contain user data. */
 const OWNER_ONLY = 0o600;
-/** Mode of a store's folder. LevelDB makes its files readable for all, and a store may have a key. */
+/** Mode of a store's folder. LevelDB makes its files world-readable, and a store may contain a key. */
 const FOLDER_OWNER_ONLY = 0o700;
 
 /** `log` gets the paths of the copies that are kept of damaged stores. */
@@ -53,7 +53,7 @@ async function openFile(path: string): Promise<DiskFile> {
 
 function diskFile(path: string, handle: FileHandle): DiskFile {
   return {
-    // Numbers of inodes are used again, and some file systems draw new ones at each mount.
+    // Prefer the birth time: inode numbers are reused, and some file systems assign new ones at each mount.
     identity: () =>
       handle.stat({ bigint: true }).then(({ birthtimeNs, ino }) => String(birthtimeNs || ino), rethrow("read", path)),
     size: () => handle.stat().then(({ size }) => size, rethrow("read", path)),

@@ -76,7 +76,7 @@ export function createNodeEnv(options: NodeEnvOptions = {}): NodeEnv {
   };
 }
 
-/** Writes values one after the other, so that an older one cannot overtake. */
+/** Returns a function that serializes the writes, so that an older value never overwrites a newer one. */
 function inOrder<Value>(folder: string, write: (folder: string, value: Value) => Promise<void>, log: Log) {
   let written = Promise.resolve();
   return (value: Value): void => {

@@ -14,7 +14,7 @@ export const ifAbsent =
     throw caught;
   };
 
-/** Like `existsSync`, which however also returns false when the disk does not answer. This function throws then. */
+/** Like `existsSync`, but throws on an I/O error instead of returning false. */
 export function isPresent(path: string): boolean {
   try {
     statSync(path);
@@ -25,7 +25,7 @@ export function isPresent(path: string): boolean {
   }
 }
 
-/** Codes that blame a file's type or permissions. Writing the file again mends these. */
+/** Error codes caused by a file's absence, type or permissions. Retrying does not help; rewriting the file does. */
 const LASTING = ["EACCES", "EISDIR", "ELOOP", "ENOENT", "ENOTDIR", "ENXIO", "EPERM"];
 
 /** True if a system call has failed for a reason that may be gone at the next attempt. */

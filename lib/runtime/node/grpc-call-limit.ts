@@ -1,10 +1,10 @@
 /**
  * Limits the memory that calls hold in a gRPC server: the calls themselves, requests that have not arrived completely
- * or are being handled, and answers that the client has not read. A client is a tenant, another identity, or an address
- * that speaks plain text, with all its connections. `memory-limit.ts` chooses the calls that are cancelled.
+ * or are being handled, and answers that the client has not read. A client is a tenant, another identity, or the
+ * address of a plain-text peer, with all its connections. `memory-limit.ts` chooses which calls to cancel.
  *
- * grpc-js has no such limit and does not show its HTTP/2 streams to handlers. So the streams are watched beside it, and
- * a number in the metadata leads from a call to its account.
+ * grpc-js has no such limit and hides its HTTP/2 streams from handlers. This file therefore watches the streams itself,
+ * and puts a call number into the metadata, by which a handler's call is mapped to its `Holding`.
  */
 import type { Metadata } from "@grpc/grpc-js";
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
@@ -13,14 +13,14 @@ import type { Log } from "../env.js";
 import { MESSAGE_BYTES_MAX } from "../serving.js";
 import { type Client, type Holding, MEGABYTE, MemoryLimit, PROCESS_BYTES } from "./memory-limit.js";
 
-/** Limit for all clients of one server. A Manager has two, so that calls to its API never cancel those of Raft. */
+/** Limit for all clients of one gRPC server. A Manager runs two, so that API calls never cancel Raft calls. */
 const SERVER_BYTES_MAX = Math.max(64 * MEGABYTE, Math.floor(PROCESS_BYTES / 8));
 const CLIENT_BYTES_MAX = 64 * MEGABYTE;
-/** A Manager speaks for all its clients, and one address in plain text may be that of a whole site. */
+/** Higher limit for a Manager, which forwards its clients' calls, and a plain-text address, which many may share. */
 const LARGE_CLIENT_BYTES_MAX = 256 * MEGABYTE;
 /** Approximate memory of an open call. */
 const CALL_BYTES = 16_384;
-/** Each message follows one byte "is compressed" and four bytes of length. */
+/** gRPC message prefix: a one-byte "compressed" flag and a four-byte length. */
 const PREFIX_BYTES = 5;
 const ENTRY = "ananta-call";
 
@@ -39,7 +39,7 @@ export function overheadOf(headers: IncomingHttpHeaders): number {
   return bytes;
 }
 
-/** Adds to the bytes that a call holds, or takes away from them. Returns false if the call is over. */
+/** Adds `byteCount`, which may be negative, to the bytes that a call holds. Returns false if the call is over. */
 export type Hold = (byteCount: number) => boolean;
 
 export class CallLimit {
@@ -50,7 +50,7 @@ export class CallLimit {
   readonly #calls = new Map<string, Holding>();
   #callNumber = 0;
 
-  /** `bidiPaths` are the methods that take any number of requests, one after the other. */
+  /** `bidiPaths` are the bidirectional streaming methods, whose requests are counted only until they are delivered. */
   constructor(log: Log, bidiPaths: ReadonlySet<string>, bytesMax = SERVER_BYTES_MAX) {
     this.memory = new MemoryLimit(bytesMax, (client) => {
       log.warn("calls of a client are cancelled: they hold too much memory", { ...client, serverBytesMax: bytesMax });
@@ -62,7 +62,7 @@ export class CallLimit {
   watch(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, client: Client): void {
     const number = String(++this.#callNumber);
     const holding = this.memory.open(client, () => {
-      // CANCEL does not promise that nothing was done. Only `destroy` drops what waits to be sent.
+      // CANCEL, because the call may have had an effect. Only `destroy` frees the data that waits to be sent.
       stream.close(constants.NGHTTP2_CANCEL);
       stream.destroy();
     });
@@ -77,15 +77,15 @@ export class CallLimit {
     this.memory.add(holding, overheadOf(headers));
   }
 
-  /** Account of the call with this metadata. */
+  /** Returns the function that counts bytes against the call with this metadata. */
   of(metadata: Metadata): Hold {
     const holding = this.#holdingOf(metadata);
     return (byteCount) => holding !== undefined && this.memory.add(holding, byteCount);
   }
 
   /**
-   * Counts the call until the returned function is called, because a handler keeps its request when the caller has
-   * gone. Returns null if the call is over, or if there is no room for it.
+   * Counts the call as busy until the returned function is called, because a handler keeps its request even after the
+   * caller has gone. Returns null if the call is over, or if the memory limit does not allow the work.
    */
   handling(metadata: Metadata): (() => void) | null {
     const holding = this.#holdingOf(metadata);
@@ -98,7 +98,7 @@ export class CallLimit {
   }
 }
 
-/** Follows the prefixes of a call's requests, to know how many bytes they need. */
+/** Parses the length prefixes of a call's requests, to compute how much memory the requests need. */
 class RequestBytes {
   readonly #isBidi: boolean;
   #prefixCount = 0;
@@ -114,13 +114,13 @@ class RequestBytes {
     this.#isBidi = isBidi;
   }
 
-  /** Returns the change of the bytes that are needed. A single request counts until its call ends. */
+  /** Returns the change in bytes needed. The request of a call that is not bidirectional counts until the call ends. */
   add(chunk: Buffer): number {
-    let change = -this.#inflating; // grpc-js reads the next chunk when it has passed them on
+    let change = -this.#inflating; // grpc-js has delivered those messages before it reads the next chunk
     this.#inflating = 0;
     for (let at = 0; at < chunk.length;) {
       if (this.#prefixCount < PREFIX_BYTES) {
-        const byte = chunk[at++]!; // below the length
+        const byte = chunk[at++]!; // at < chunk.length
         if (this.#prefixCount++ === 0) this.#isCompressed = byte !== 0;
         else this.#left = this.#left * 256 + byte;
         if (this.#prefixCount < PREFIX_BYTES) continue;

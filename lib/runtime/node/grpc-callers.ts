@@ -1,9 +1,9 @@
 /**
- * Tells handlers who calls them. grpc-js passes a handler the metadata of its call, but not the connection. The SPIFFE
- * ID from the certificate of the connection, and its key, are therefore written into the metadata of each call.
+ * Passes the caller's identity to handlers. grpc-js gives a handler its call's metadata, but not the connection. The
+ * SPIFFE ID and key from the connection's certificate are therefore written into the metadata of each call.
  * Connections and calls are also counted here against the limits of their client.
  *
- * (C1) Callers cannot choose it: the entry of every call is overwritten, or removed where the connection has none.
+ * (C1) A caller cannot forge its identity: the metadata entry is overwritten, or deleted on a plain-text connection.
  */
 import type { ConnectionInjector, Metadata } from "@grpc/grpc-js";
 import type { Http2Server } from "node:http2";
@@ -36,8 +36,8 @@ export class Callers {
       const ends = { localAddress, localPort, remoteAddress, remotePort };
       const client = clientOf(identity, remoteAddress ?? "");
       let connection = identity === null ? null : connectionLimit.promote(ends);
-      // At the session, because a stream that was reset at once no longer knows its session: the call would seem to
-      // come from a connection in plain text. This listener runs before the one that passes the stream to the server.
+      // Listen on the session: a stream that was reset at once has lost its `session`, and its call would look like
+      // plain text. This listener runs before the one that passes the stream to the server.
       session.prependListener("stream", (stream, headers) => {
         if (caller !== null) headers[ENTRY] = caller;
         else if (ENTRY in headers) delete headers[ENTRY]; // (C1)

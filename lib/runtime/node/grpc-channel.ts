@@ -20,7 +20,7 @@ import { Outflow, asBuffer, asIs } from "./grpc-outflow.js";
 import { announceOrderedEnd, errorOf } from "./grpc-status.js";
 import { TlsCredentials } from "./tls/tls-credentials.js";
 
-/** Interval in ms of the pings that detect a dead machine. Peers detect each other sooner by their own messages. */
+/** Interval in ms of the HTTP/2 pings that detect a dead peer. Ananta's own heartbeats detect it sooner. */
 const KEEPALIVE_MS = 10_000;
 const KEEPALIVE_TIMEOUT_MS = 5_000;
 /** Time limit in ms of a TCP handshake. Linux has sent its SYN at least three times by then. */

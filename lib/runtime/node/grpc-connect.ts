@@ -1,13 +1,13 @@
 /**
- * A time limit for the TCP handshake, which grpc-js lacks. Without it a lost SYN is repeated for two minutes, and no
- * other attempt is made. Behind NAT, as with a Service of Kubernetes, all repeats go to the server that has gone, also
- * when another one has taken its address.
+ * A time limit for the TCP handshake, which grpc-js lacks. Without it a SYN is retransmitted for two minutes, and no
+ * new connection is tried. Behind NAT, as with a Kubernetes Service, all retransmissions go to the old server, even
+ * after another server has replaced it.
  */
 import type { ChannelOptions } from "@grpc/grpc-js";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { connect, type NetConnectOpts, type Socket } from "node:net";
 
-/** Other channels of a program that imports `ananta/client` do not have this option, and stay as they are. */
+/** Channel option with the time limit. Other channels in a program that imports `ananta/client` are not affected. */
 const OPTION = "ananta.connect_timeout_ms";
 
 type TcpConnect = (address: NetConnectOpts, options: ChannelOptions) => Promise<Socket>;
@@ -20,7 +20,7 @@ connector.tcpConnect = function (address, options) {
   return timeoutMs === undefined ? usual.call(this, address, options) : connectWithin(address, timeoutMs);
 };
 
-/** Returns options of a channel, which then uses no proxy. */
+/** Returns channel options that set the time limit. A channel with these options uses no proxy. */
 export const connectTimeout = (ms: number): ChannelOptions => ({ [OPTION]: ms });
 
 function connectWithin(address: NetConnectOpts, timeoutMs: number): Promise<Socket> {
@@ -29,7 +29,7 @@ function connectWithin(address: NetConnectOpts, timeoutMs: number): Promise<Sock
     const giveUp = (): void => {
       if (socket.connecting) socket.destroy(new Error(`no answer within ${timeoutMs} ms`));
     };
-    // If this process has stalled, the answer waits to be read before the next iteration.
+    // After a stall of this process the connection may be established already: poll for I/O once before giving up.
     const timer = setTimeout(() => setImmediate(giveUp), timeoutMs).unref();
     socket.once("error", reject).once("connect", () => {
       clearTimeout(timer);

@@ -7,7 +7,7 @@ import type { Socket } from "node:net";
 const DEADLINE_HOURS_MAX = 24 * 24;
 const HOURS: Readonly<Record<string, number>> = { H: 1, M: 1 / 60, S: 1 / 3_600, m: 1 / 3_600_000 };
 
-/** Lets `add` add listeners to every HTTP/2 server of `server`, before those of grpc-js. */
+/** Calls `add` for every HTTP/2 server that `server` creates, so that it can add listeners before grpc-js does. */
 export function withListeners(server: GrpcJsServer, add: (server: Http2Server) => void): GrpcJsServer {
   const internals = server as unknown as { createHttp2Server: (credentials: ServerCredentials) => Http2Server };
   const create = internals.createHttp2Server.bind(server);
@@ -30,8 +30,8 @@ export function limitDeadlines(server: Http2Server): void {
 }
 
 /**
- * Passes only open streams for which `isWanted` holds to grpc-js. A stream can be over before it is announced, as when
- * a damaged frame follows its headers. grpc-js would throw on answering it, and end the process.
+ * Passes to grpc-js only open streams for which `isWanted` is true. A stream can be closed before its "stream" event,
+ * as when a damaged frame follows its headers. grpc-js would throw when answering it, and crash the process.
  */
 export function filterStreams(server: Http2Server, isWanted: (headers: IncomingHttpHeaders) => boolean): void {
   const listeners = server.listeners("stream") as ((stream: ServerHttp2Stream, headers: unknown) => void)[];
@@ -43,7 +43,7 @@ export function filterStreams(server: Http2Server, isWanted: (headers: IncomingH
   });
 }
 
-/** Lets `accept` see each connection first. It calls `http2` for those that the server gets. */
+/** Passes each new connection to `accept` first, which calls `http2` to hand the connection to the server. */
 export function interceptConnections(server: Http2Server, accept: (socket: Socket, http2: () => void) => void): void {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
   server.removeAllListeners("connection");

@@ -16,7 +16,7 @@ export interface GrpcNetworkOptions {
   readonly insecure: boolean;
   /** Default: plain text only. */
   readonly tls?: TlsOptions | null;
-  /** Instead of `tls`: pin of the site's authority, for calls without a certificate. */
+  /** Alternative to `tls`: pin of the site's CA, for calls without a client certificate. */
   readonly pin?: string;
 }
 

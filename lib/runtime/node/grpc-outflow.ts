@@ -4,7 +4,7 @@
  */
 import type { Writable } from "node:stream";
 
-/** Number of waiting bytes above which the stream is blocked. HTTP/2's window of 64 kB can hold as many again. */
+/** Number of queued bytes at which the stream is blocked. HTTP/2's window can hold another 64 kB. */
 const BLOCKED_BYTES = 65_536;
 const DRAINED_BYTES = BLOCKED_BYTES / 2;
 /** Overhead in bytes of a queued message. */

@@ -245,7 +245,7 @@ export class GrpcServer implements Server {
     const { path, request: requestCodec, response: responseCodec } = handler.method;
     const context = new UnaryContext(call);
     let isOver = false;
-    /** Ends the call. Only the first of several ends counts. */
+    /** Ends the call. Later invocations do nothing. */
     const finish = (error: AnantaError | null, bytes?: Uint8Array): void => {
       if (isOver) return;
       isOver = true;
@@ -325,7 +325,7 @@ class UnaryContext implements CallContext {
   }
 }
 
-/** Latest message of any stream. A message that goes to several receivers, one after the other, is encoded once. */
+/** Cache of the last encoded message, so that a message sent to several streams in a row is encoded only once. */
 let latest: { readonly handler: Handler; readonly message: unknown; readonly bytes: Uint8Array } | null = null;
 
 function encodedOnce(handler: Handler, message: unknown): Uint8Array {
@@ -425,7 +425,7 @@ class ServerStream implements ServedStream<unknown, unknown> {
     this.#finish();
     if (error === undefined) this.#call.end();
     else if (wantsOrderedEnd(this.#call.metadata)) this.#call.end(orderedEnd(error));
-    else this.#call.emit("error", statusOf(error)); // grpc-js ends the call with it, after what was written
+    else this.#call.emit("error", statusOf(error)); // grpc-js sends the status after the queued messages
     this.#inbox.closeLater(error ?? null);
   }
 

@@ -47,7 +47,7 @@ const CODE_OF: Readonly<Partial<Record<Status, ErrorCode>>> = {
   [Status.PERMISSION_DENIED]: "PERMISSION_DENIED",
   [Status.RESOURCE_EXHAUSTED]: "STAGE_OVERLOADED",
   [Status.FAILED_PRECONDITION]: "FAILED_PRECONDITION",
-  [Status.ABORTED]: "LEADERSHIP_LOST", // the cautious reading: it may have happened
+  [Status.ABORTED]: "LEADERSHIP_LOST", // the safe choice: the request may have taken effect
   [Status.OUT_OF_RANGE]: "INVALID_ARGUMENT",
   [Status.UNIMPLEMENTED]: "UNIMPLEMENTED",
   [Status.UNAVAILABLE]: "UNAVAILABLE",
@@ -61,7 +61,7 @@ const FACTS_TRAILER = "ananta-facts";
 const MESSAGE_TRAILER = "ananta-message";
 
 /**
- * Maximum lengths of the message and the facts after percent-encoding. gRPC for Java, Python and C++ takes 8 kB of
+ * Maximum lengths of the message and the facts after percent-encoding. gRPC for Java, Python and C++ accepts 8 kB of
  * trailers; the rest is for the names and the other fields.
  */
 const MESSAGE_BYTES_MAX = 2_400;
@@ -80,8 +80,8 @@ export function statusOf(error: AnantaError): WireStatus {
 
 /**
  * Trailers that end a stream with an error but with status OK. grpc-js delivers any other status at once and drops
- * messages received before it. Our own clients announce that they read the error from the trailers (`ANNOUNCED`); with
- * status OK they first get all messages.
+ * messages received before it. Our own clients announce that they read the error from the trailers (`ANNOUNCEMENT`);
+ * with status OK they first get all messages.
  */
 export function orderedEnd(error: AnantaError): Metadata {
   const trailers = trailersOf(error);
@@ -91,7 +91,7 @@ export function orderedEnd(error: AnantaError): Metadata {
 
 const ANNOUNCEMENT = "ananta-ordered-end";
 
-/** Metadata of our own clients' streams. It must not be changed. */
+/** Returns the metadata with which our own clients request `orderedEnd` for a stream. Do not modify the result. */
 export function announceOrderedEnd(): Metadata {
   const metadata = new Metadata();
   metadata.set(ANNOUNCEMENT, "1");
@@ -113,7 +113,7 @@ function trailersOf(error: AnantaError): Metadata {
  * `problemCount` still counts all.
  */
 function encodeFacts(facts: ErrorFacts): string | null {
-  // Only what a header or a decoder of URLs would change is encoded. JSON has escaped half surrogate pairs.
+  // Encode only characters that a header or a URL decoder would alter. JSON.stringify has escaped lone surrogates.
   const encoded = JSON.stringify(facts).replaceAll(/[^ -~]|[%+,]/gu, encodeURIComponent);
   if (encoded === "{}") return null;
   if (encoded.length <= FACTS_BYTES_MAX) return encoded;
@@ -125,9 +125,7 @@ function encodeFacts(facts: ErrorFacts): string | null {
   return encodeFacts({ ...facts, problems: JSON.stringify(listed.slice(0, count)) });
 }
 
-/**
- * Shortens the message, and removes half surrogate pairs, on which percent-encoding (ours and that of grpc-js) throws.
- */
+/** Shortens the message, and replaces lone surrogates, on which percent-encoding (here and in grpc-js) throws. */
 function sendable(message: string): string {
   let text = "";
   let bytes = 0;
@@ -155,7 +153,7 @@ export function errorOf(status: StatusObject, address: string): AnantaError | nu
   return transportError(status, address);
 }
 
-/** Delimiter of a message for people in the details of a connection that could not be opened. */
+/** Delimiter that marks our own message inside the error details that grpc-js reports for a failed connection. */
 const PROBLEM = "::ananta::";
 
 /** Error for grpc-js when a connection is not accepted. Calls that wait for the connection fail with its message. */

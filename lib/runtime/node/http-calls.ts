@@ -21,14 +21,14 @@ import { type Holding, MEGABYTE, type MemoryLimit } from "./memory-limit.js";
 
 /** Approximate memory of a chunk of a body, however short it is. */
 const CHUNK_BYTES = 256;
-/** Reason of every aborted signal. A new one for each would record a stack. */
+/** Shared abort reason for all calls. Creating an error per call would capture a stack trace each time. */
 const OVER = new AnantaError("CANCELLED", "the call is over");
 
 export interface HttpCallsOptions {
   readonly clock: Clock;
   readonly handler: HttpHandler;
   readonly memory: MemoryLimit;
-  /** Makes the server's stop wait for a call, and then `end` it. The returned function says that the call is over. */
+  /** Registers a call: a stopping server waits for it, then calls `end`. The returned function unregisters it. */
   readonly track: (end: (error: AnantaError) => void) => () => void;
 }
 
@@ -57,10 +57,10 @@ export class HttpCalls {
 
   constructor(options: HttpCallsOptions) {
     this.#options = options;
-    this.#server.emit("listening"); // starts its checks of time limits
+    this.#server.emit("listening"); // starts the server's checks of request timeouts
   }
 
-  /** Takes the connection if it speaks HTTP/1.1, and otherwise calls `http2`. */
+  /** Serves the connection if it uses HTTP/1.1, and otherwise calls `http2`. */
   accept(socket: Socket, identity: Identity | null, http2: () => void): void {
     const calls = new Set<Call>();
     this.#waiting.add(socket);
@@ -81,7 +81,7 @@ export class HttpCalls {
     });
   }
 
-  /** Serves a stream of HTTP/2, whose connection is the gRPC server's. */
+  /** Serves a non-gRPC HTTP/2 stream on one of the gRPC server's connections. */
   serve(stream: ServerHttp2Stream, headers: IncomingHttpHeaders, { socket, identity }: Caller): void {
     const call = this.#start({
       method: String(headers[":method"]),
@@ -113,7 +113,7 @@ export class HttpCalls {
   #serveHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket, method = "", url: target = "", headers } = request;
     const connection = this.#connections.get(socket);
-    if (connection === undefined) return; // it is closed
+    if (connection === undefined) return; // the connection is closed
     const call = this.#start({
       method,
       target,
@@ -208,7 +208,7 @@ class Call implements HttpCall {
     };
   }
 
-  /** Called when the answer has left, or never will. Safe to call twice. */
+  /** Frees the call's resources when the answer is sent or can no longer be sent. Safe to call twice. */
   close(): void {
     this.#requestTimer.cancel();
     this.#memory.close(this.#holding);

@@ -1,5 +1,5 @@
 /**
- * Tells gRPC from other HTTP on one port.
+ * Distinguishes gRPC from other HTTP on one port.
  *
  *     connection --"GET", "PUT", ...--> HTTP/1.1 ------------------------> HTTP API
  *         |__ "PRI", or ALPN h2 ------> HTTP/2 --other content types ----> HTTP API
@@ -18,8 +18,8 @@ export const isGrpc = (headers: IncomingHttpHeaders): boolean =>
   headers["content-type"]?.startsWith("application/grpc") === true;
 
 /**
- * Calls `known` once, unless the connection ends or stays silent. The bytes remain to be read. Bytes of other protocols
- * count as HTTP/2, whose answer tells a client of TLS that this is plain text.
+ * Calls `known` once, unless the connection ends or stays silent. No bytes are consumed. Other protocols count as
+ * HTTP/2, because an HTTP/2 reply shows a TLS client that this port uses plain text.
  */
 export function whenProtocolKnown(socket: Socket, known: (isHttp1: boolean) => void): void {
   if ((socket as Partial<TLSSocket>).alpnProtocol === "h2") {

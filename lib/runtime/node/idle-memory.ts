@@ -1,27 +1,27 @@
 /**
- * Returns memory to the system when the process has become idle. V8 and the C library keep what a start or a burst has
- * needed, which is a third of a small server process.
+ * Returns memory to the system when the process has become idle. V8 and malloc keep the memory that the start or a
+ * burst needed, which is a third of a small server process.
  */
 import { Session } from "node:inspector";
 import { getHeapStatistics } from "node:v8";
 import { IDLE_TICKER_MS, TICKER_MS, untilNext } from "../periodic.js";
 import { nodeClock } from "./clock.js";
 
-/** Interval of the looks in ms. Each comes a little after a tick, when heartbeats have been sent and answered. */
+/** Interval in ms of the idle checks. Each runs shortly after a tick, when heartbeats have been sent and answered. */
 const LOOK_MS = 6 * IDLE_TICKER_MS;
 /** Share of a core below which the process is idle. */
 const IDLE_SHARE = 0.05;
-/** Growth in bytes since the last release that is worth another one. */
+/** Growth of the RSS in bytes since the last release that triggers another release. */
 const GROWTH_BYTES = 8 * 2 ** 20;
-/** A collection pauses the process for about 1 ms of processor time per MB that it keeps. */
+/** Largest heap that is collected: a collection pauses the process for about 1 ms of CPU time per live MB. */
 const HEAP_BYTES_MAX = 64 * 2 ** 20;
 
 export interface IdleMemoryOptions {
-  /** Returns the free memory of the C library. */
+  /** Gives the free memory of the C library back to the system. */
   readonly trim?: () => void;
   /** Size in bytes of the largest heap that is collected, garbage included. Default: 64 MiB. */
   readonly heapBytesMax?: number;
-  /** False while others would take a pause for a failure. On a busy machine it can exceed an election timeout. */
+  /** False while peers would mistake a GC pause for a failure. Under load a pause can exceed an election timeout. */
   readonly mayPause?: () => boolean;
 }
 

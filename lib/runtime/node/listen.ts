@@ -6,9 +6,9 @@ import { connectionLimit } from "./connection-limit.js";
 
 /** Time limit in ms for receiving a request. */
 export const REQUEST_MS = 5_000;
-/** Time in ms after which a connection is closed on which nothing moves, as when the client reads no answers. */
+/** Time in ms after which a connection without traffic is closed, as when the client reads no answers. */
 const SILENT_MS = 60_000;
-/** A client can send thousands of requests in one segment without reading an answer. Those beyond this get 503. */
+/** A client can pipeline thousands of requests in one segment. Requests beyond this number get 503. */
 const REQUESTS_PER_CONNECTION = 100;
 
 /**

@@ -13,7 +13,7 @@ const PIPE_FULL_MS = 20;
 type Write = (fd: number, bytes: Uint8Array, done: (error: Error | null, written: number) => void) => void;
 
 /**
- * Opens a pipe a second time, so that writes to it fail instead of waiting: a write that waits keeps a thread, and the
+ * Reopens a pipe with O_NONBLOCK, so that writes fail instead of blocking: a blocked write holds a thread, and the
  * process cannot exit. Setting the flag on `fd` itself would change it for all processes that share the pipe. Returns
  * `fd` for other kinds of files.
  */

@@ -21,7 +21,7 @@ const SILENT: Log = { debug: ignore, info: ignore, warn: ignore, error: ignore, 
 
 let standardOutput: LogSink | undefined;
 
-/** Returns the process's only sink for stdout: lines of two logs stay in order. */
+/** Returns the process's single sink for stdout, so that the lines of several loggers stay in order. */
 function toStandardOutput(): DestinationStream {
   if (standardOutput === undefined) {
     const sink = new LogSink(withoutBlocking(STDOUT));
@@ -32,7 +32,7 @@ function toStandardOutput(): DestinationStream {
 }
 
 export function createNodeLog({ name, level, to }: NodeLogOptions): Log {
-  if (level === "silent" && to === undefined) return SILENT; // commands then load none of pino's 30 modules
+  if (level === "silent" && to === undefined) return SILENT; // CLI commands skip loading pino's 30 modules
   const { destination, pino, stdTimeFunctions } = createRequire(import.meta.url)("pino") as typeof Pino;
   const target =
     typeof to === "string" ? destination({ dest: to, mkdir: true, sync: true }) : (to ?? toStandardOutput());

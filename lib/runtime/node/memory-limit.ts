@@ -2,11 +2,11 @@
  * Limits the memory that the clients of a listener hold, each and all together. A *holding* is one call or connection,
  * which can be cancelled to free its memory.
  *
- * (M1) A holding that takes its client beyond the client's own limit is cancelled.
- * (M2) Beyond the total limit, the client that holds most loses its largest holding. A client with few small calls is
- *      thus served, however many others fill the memory (decision 65).
- * (M3) A busy holding counts until its work is done, even if its caller has gone, and cancelling it frees nothing. Work
- *      therefore gets only a part of the total, and a client no more of that part than remains free (decision 59).
+ * (M1) A holding is cancelled if it would push its client above the client's own limit.
+ * (M2) Above the total limit, the largest holding of the client that holds the most is cancelled. A client with few
+ *      small calls is thus served, however many others fill the memory (decision 65).
+ * (M3) A busy holding (its handler is running) counts even if its caller has gone, and cancelling it frees nothing.
+ *      Busy holdings thus get only part of the total, and a client no more of that part than stays free (decision 59).
  */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
@@ -23,7 +23,7 @@ export const PROCESS_BYTES = Math.min(
   2 * getHeapStatistics().heap_size_limit,
 );
 
-/** Part of the total for busy holdings. The rest is for streams, and for requests and answers on their way. */
+/** Share of the total for busy holdings. The rest is for streams, and for requests and answers in transit. */
 const BUSY_PART = 3 / 4;
 
 export interface Client {
@@ -56,7 +56,7 @@ export class MemoryLimit {
   #bytes = 0;
   #busyBytes = 0;
 
-  /** `exceeded` is called when a client first loses a holding, and again only after it had none. */
+  /** `exceeded` is called at a client's first cancellation, and again only after all its holdings have ended. */
   constructor(bytesMax: number, exceeded: (client: Client) => void = () => {}) {
     this.#bytesMax = bytesMax;
     this.#exceeded = exceeded;
@@ -80,7 +80,7 @@ export class MemoryLimit {
     return holding;
   }
 
-  /** Adds to the bytes of a holding, or takes away from them. Returns false if it is closed or cancelled. */
+  /** Adds `byteCount`, which may be negative, to a holding. Returns false if the holding is closed or cancelled. */
   add(holding: Holding, byteCount: number): boolean {
     if (!holding.isOpen) return false;
     const { account } = holding;

@@ -11,7 +11,7 @@ export interface PublicServices {
 }
 
 /**
- * `names` are full names such as "ananta.v1.Operator". All are NOT_SERVING until `setServing`; "" stands for the whole
+ * `names` are full names such as "ananta.v1.Operator". All are NOT_SERVING until `setServing`; "" means the whole
  * server.
  */
 export function publicServices(names: readonly string[]): PublicServices {

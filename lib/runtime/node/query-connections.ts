@@ -1,6 +1,6 @@
 /**
  * TCP connections of a `QueryListener`. A client may send many queries at once, and many clients may do so together.
- * The connections therefore take turns, and the process does its other work after some queries:
+ * Connections are therefore served round-robin, and the event loop does other work after a batch of queries:
  *
  *     bytes --> complete message? --> queue of connections --> one response each --> end of the queue
  *
@@ -9,7 +9,7 @@
  */
 import type { Socket } from "node:net";
 
-/** Returns the response to a message of an IP address; null: it gets none. Messages are valid during the call only. */
+/** Returns the response to a message from the IP address `client`, or null. `message` is valid only in the call. */
 export type Respond = (message: Buffer, client: string, transport: "udp" | "tcp") => Uint8Array | null;
 
 /** Maximum number of connections. Beyond it, the one that has been silent longest is closed. */
@@ -22,9 +22,9 @@ const QUERIES_PER_TURN = 32;
 
 export class QueryConnections {
   readonly #respond: Respond;
-  /** In the order of their last message, the oldest first. */
+  /** Open connections, ordered by the time of their last message, oldest first. */
   readonly #open = new Set<Connection>();
-  /** Connections with a complete message, in the order of their turns. */
+  /** Connections with a complete message, in the order in which they are served. */
   readonly #queue = new Set<Connection>();
   /** Queries that may still be answered in this turn of the event loop. */
   #left = QUERIES_PER_TURN;
@@ -67,7 +67,7 @@ export class QueryConnections {
     for (const { socket } of this.#open) socket.destroy();
   }
 
-  /** Answers the connection, or lets it wait for its turn. */
+  /** Queues the connection if it is ready, and answers queries as far as this turn's budget allows. */
   #consider(connection: Connection): void {
     if (connection.isReady) {
       this.#queue.add(connection);
@@ -76,7 +76,7 @@ export class QueryConnections {
     if (this.#queue.has(connection) || connection.socket.writableNeedDrain) connection.socket.pause(); // (Q1)
   }
 
-  /** Answers the connections in the queue, one query of each at a time, until none is left or the turn is over. */
+  /** Answers one query per queued connection in rotation, until the queue is empty or this turn's budget is spent. */
   #answer(): void {
     if (this.#left === QUERIES_PER_TURN) {
       setImmediate(() => {
@@ -87,10 +87,10 @@ export class QueryConnections {
     for (const connection of this.#queue) {
       if (this.#left === 0) return;
       this.#queue.delete(connection);
-      if (!connection.isReady) continue; // it was closed
+      if (!connection.isReady) continue; // the connection was closed
       this.#left--;
       this.#answerOne(connection);
-      if (connection.isReady) this.#queue.add(connection); // (Q2); the loop comes to it again
+      if (connection.isReady) this.#queue.add(connection); // (Q2); this loop visits the connection again
       else if (!connection.socket.writableNeedDrain) connection.socket.resume();
     }
   }
@@ -128,7 +128,7 @@ class Connection {
     );
   }
 
-  /** Offset behind the first message. */
+  /** Offset of the end of the first message. */
   get #end(): number {
     return LENGTH_BYTES + this.#waiting.readUInt16BE(0);
   }

@@ -54,7 +54,7 @@ async function stop(tcp: Server, udp: UdpSocket, connections: QueryConnections):
 async function listenUdp(host: string, port: number, respond: Respond, log: Log): Promise<UdpSocket> {
   const socket = createSocket({
     type: isIP(host) === 6 ? "udp6" : "udp4",
-    // Clients are given by their address. The look-up of a name would use the threads that fsync needs.
+    // Destinations are always IP addresses. The default look-up would use the threads that fsync needs.
     lookup: (name, _options, found) => found(null, name, isIP(name)),
   });
   await new Promise<void>((resolve, reject) => {

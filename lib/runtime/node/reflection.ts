@@ -9,7 +9,7 @@ import { AnantaError } from "../../core/errors.js";
 import type { DescriptorFile } from "../../../proto/gen/descriptors.js";
 import { bidi, type Codec, type Handler, type MessageStream } from "../env.js";
 
-/** Paths of both versions, which have the same messages. Older tools know only the second. */
+/** Paths of v1 and v1alpha, which have the same messages. Older tools support only v1alpha. */
 const PATHS = ["v1", "v1alpha"].map((version) => `/grpc.reflection.${version}.ServerReflection/ServerReflectionInfo`);
 /** Maximum number of requests per stream whose answers wait for a slow reader. */
 const WAITING_MAX = 64;
@@ -66,7 +66,7 @@ class Conversation {
         this.#index = index;
         this.#answer();
       },
-      // An upgrade has replaced the files of this process, which still runs the old build.
+      // The import fails if an upgrade has replaced the files of this process, which still runs the old build.
       () =>
         stream.end(new AnantaError("UNAVAILABLE", "the descriptors cannot be read until this process is restarted")),
     );

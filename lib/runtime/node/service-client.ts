@@ -22,8 +22,8 @@ export const nodeServiceClient: ServiceClient = {
         resolve({ source: address, sourcePort, result, tookMs: Math.round((openMs ?? performance.now()) - startedMs) });
       };
       let own: AddressInfo = { address: "", family: "", port: 0 };
-      // The socket sends its SYN on the next tick. Then the kernel has chosen address and port, and a refused
-      // connection has no longer any.
+      // The socket sends its SYN on the next tick. Read the local address and port at that point: the kernel has
+      // chosen them, and they are no longer available once the connection is refused.
       process.nextTick(() => (own = { ...own, ...(socket.address() as Partial<AddressInfo>) }));
       let timer = setTimeout(() => done("silent"), timeoutMs);
       socket.once("connect", () => {

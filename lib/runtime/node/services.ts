@@ -24,15 +24,15 @@ const REASONS: Readonly<Record<string, string>> = {
 const NO_ADDRESS: ReadonlySet<string> = new Set(["ENOTFOUND", "ENODATA"]);
 /**
  * Time in ms to wait for the other family's addresses once one family has answered. Some networks drop queries for AAAA
- * records, and the addresses at hand must then do (RFC 8305 §3).
+ * records, and the IPv4 addresses must then suffice (RFC 8305 §3).
  */
 const OTHER_FAMILY_MS = 200;
-/** Queries for one family at each DNS server. The second one has twice the time. */
+/** Attempts per address family and DNS server. The second attempt has twice the timeout. */
 const TRIES = 2;
 
 /** `dnsServers` are addresses such as "192.0.2.53" or "192.0.2.53:5353"; absent: those of /etc/resolv.conf. */
 export function createNodeServices(dnsServers?: readonly string[]): ServiceNetwork {
-  // Tenants choose what is checked, and each check of a silent address keeps a file for seconds.
+  // Limit concurrency: tenants choose the targets, and each check of a silent address holds a socket for seconds.
   const queue = new PQueue({ concurrency: Math.max(1, connectionLimit.outgoingMax) });
   return {
     resolve: (hostName, timeoutMs) => {

@@ -1,11 +1,11 @@
-/** Reads a file, and again whenever it is replaced. A file that cannot be used leaves the last content. */
+/** Reads a file, and reloads it whenever it changes. If the file is unusable, the last good content stays in effect. */
 import { type FSWatcher, readFileSync, statSync, watch } from "node:fs";
 import { dirname } from "node:path";
 import { AnantaError } from "../../core/errors.js";
 import type { Clock, Log, Timer } from "../env.js";
 import { untilNext } from "../periodic.js";
 
-/** Interval in ms of a look at the file, for a folder that appears later or cannot be watched. */
+/** Interval in ms of polling the file, in case its folder appears later or cannot be watched. */
 const CHECK_MS = 1_000;
 
 export interface WatchedFileOptions<Content> {
@@ -16,9 +16,9 @@ export interface WatchedFileOptions<Content> {
 }
 
 export class WatchedFile<Content> {
-  /** Null: none has been read yet. */
+  /** Last usable content; null: none has been read yet. */
   content: Content | null = null;
-  /** Reason why the present file cannot be used; null: it can. */
+  /** Reason why the present file is unusable; null: the file is usable. */
   problem: string | null = null;
   readonly #options: WatchedFileOptions<Content>;
   /** Inode, time and size of the file that `content` comes from. */
@@ -39,7 +39,7 @@ export class WatchedFile<Content> {
       if (content !== null) changed(content);
     };
     this.#timer = env.clock.setTimer(untilNext(env.clock, CHECK_MS), () => this.follow(changed));
-    if (this.problem !== null) this.#unwatch(); // the folder may be another one by now
+    if (this.problem !== null) this.#unwatch(); // the watched folder may have been replaced
     try {
       this.#watcher ??= watch(dirname(path), check).on("error", () => this.#unwatch());
     } catch {

@@ -12,11 +12,11 @@ const IS_UNIX = process.platform !== "win32";
 export interface WriteOptions {
   /** Permissions, whatever the umask is. `OWNER_ONLY` fails on a file system that ignores it, such as FAT. */
   readonly mode?: number;
-  /** Only root can give a file away, so others ignore it. */
+  /** Owner of the file. Ignored unless the process runs as root, because only root can chown. */
   readonly owner?: { readonly uid: number; readonly gid: number };
   /** False: an existing file stays, and the error has the code EEXIST. */
   readonly replace?: boolean;
-  /** Path until it is complete, for a writer that runs alone and clears up after an interrupted run. */
+  /** Path of the temporary file, for a sole writer that cleans up after an interrupted run. Default: a random name. */
   readonly unfinished?: string;
 }
 

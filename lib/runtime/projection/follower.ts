@@ -4,7 +4,7 @@
  *     hello --> welcome --> activate(what is in force) --> projection updates --> user puts them in force --> ack
  *                               `-- again with index 0 when only a whole view helps
  *
- * The user has the tables. It says what is in force, and sends whatever else its role needs.
+ * A `FollowerUser` owns the tables. It reports which position is in force, and sends its role's own messages.
  *
  *  (C1) An acknowledgement names only what is in force, and none is sent while the tables may differ from the view.
  *  (C2) The projection is taken from the active stream only. Late updates of the other stream are not applied.
@@ -36,7 +36,7 @@ export interface FromReplica {
   readonly refused?: { readonly code?: string | null; readonly reason?: string | null } | null;
 }
 
-/** The part that differs between a MUX and an agent. */
+/** The owner of a `Follower`: the part that differs between a MUX and a Host Agent. */
 export interface FollowerUser<Out, In, Item> {
   /** First message of a new stream. */
   hello(): Out;
@@ -44,7 +44,7 @@ export interface FollowerUser<Out, In, Item> {
   activate(position: Position): Out;
   /** Message that acknowledges `position` on the active stream. Null: nothing to send now. */
   acknowledge(position: Position): Out | null;
-  /** Puts the delta in force, then calls `inForce`, possibly later. Calls `expectView` if it cannot. */
+  /** Applies the delta to the tables, then calls `Follower.inForce`, possibly later, or `expectView` on failure. */
   update(received: ReceivedDelta<Item>): void;
   /** Items of a whole view that is still arriving. The list grows until `update` gets it. */
   staged?(items: readonly Item[]): void;
@@ -149,7 +149,7 @@ export class Follower<Out, In extends FromReplica, Item> {
     return this.#clusterEpoch;
   }
 
-  /** No replica of an older epoch is followed. */
+  /** Newest cluster epoch that was in force or stored. Replicas of an older epoch are refused. */
   get #epochSeen(): number {
     return Math.max(this.#clusterEpoch, this.#options.env.rememberedEpoch ?? 0);
   }
@@ -187,7 +187,7 @@ export class Follower<Out, In extends FromReplica, Item> {
     };
   }
 
-  /** Call it when the tables are at `position`. */
+  /** Records that the tables now reflect `position`, and schedules an acknowledgement. */
   inForce(position: Position, isWholeView: boolean): void {
     this.#receiver.inForce(position);
     if (isWholeView) {
@@ -271,8 +271,8 @@ export class Follower<Out, In extends FromReplica, Item> {
   }
 
   /**
-   * Moves a stream to the leader with the highest term, whichever replica reports it. Terms of a restored cluster begin
-   * anew.
+   * Prefers the leader with the highest (cluster epoch, term), whichever replica reports it. The epoch comes first,
+   * because terms restart after a restore.
    */
   #followLeader(leader: ananta.v1.ManagerLeader, stream: ReplicaStream<Out>): void {
     const address = leader.address;
@@ -304,7 +304,7 @@ export class Follower<Out, In extends FromReplica, Item> {
       });
   }
 
-  /** Another stream carries the projection now. It continues after the last update that was received. */
+  /** Asks the newly active stream for the projection, starting after the last update that was received. */
   #activated(stream: ReplicaStream<Out>): void {
     const position = this.#receiver.continueFrom;
     const { clusterEpoch: epoch, index } = position;

@@ -283,7 +283,7 @@ function decodeTable({ poolId, revision, maxMembers, members }: ananta.v1.HostTa
   return { kind: "table", poolId: field.id(poolId), revision, maxMembers: size, members: listed };
 }
 
-/** Undefined for an empty list: it is not sent, because it means the same as an absent one. */
+/** Returns undefined for an empty list, because the wire format does not distinguish empty from absent. */
 const unlessEmpty = <Item>(list: readonly Item[] | null | undefined): readonly Item[] | undefined =>
   list === null || list === undefined || list.length === 0 ? undefined : list;
 

@@ -103,7 +103,7 @@ export class ItemFields {
   }
 }
 
-/** Returns `written` if the field has this value, otherwise undefined: the other value is never sent. */
+/** Returns `written` if the field has that value, otherwise undefined: items omit a flag that has its default. */
 export const only = <const Value extends boolean>(value: Wire<boolean>, written: Value): Value | undefined =>
   value === written ? written : undefined;
 

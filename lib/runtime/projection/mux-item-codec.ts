@@ -171,7 +171,7 @@ const decodeAnswers = ({ ping, poolIds, rejects, security, region }: ananta.v1.V
   region: region.map((rule) => decodeSecurityRule(field, rule)),
 });
 
-/** An item and its message have the same fields. */
+/** Used for both encoding and decoding: a placement and its message have the same fields. */
 const copyPlacement = ({ places, communities, offSubnet }: Placement) => ({
   places: places.map(({ mux, layer2, interfaces, routers }) => ({
     mux,

@@ -7,7 +7,7 @@ import { readServer, type ServerRecord } from "./server-folder.js";
 const ownAddresses = (): readonly string[] =>
   Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address));
 
-/** Returns a sentence with the way out; null: the server has its address, or needs none. */
+/** Returns an error message with the remedy; null: the server still has its address, or needs none. */
 export function changedAddress(
   { name, address, roles }: Pick<ServerRecord, "name" | "address" | "roles">,
   present = ownAddresses(),
@@ -16,7 +16,7 @@ export function changedAddress(
   return `${name} has joined as ${address}, and no longer has that address; give it back, or run: ananta readdress`;
 }
 
-/** Replaces the error of a listener by its cause, if that is a changed address. */
+/** Replaces a bind error by a clearer one if the cause is that the server's address has changed. */
 export function withChangedAddress(caught: unknown, folder: string | undefined): unknown {
   const server = folder === undefined || !AnantaError.from(caught).facts["address"] ? null : readServer(folder);
   const problem = server && changedAddress(server);

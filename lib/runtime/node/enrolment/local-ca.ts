@@ -25,7 +25,7 @@ type Subject = Pick<ServerRecord, "name" | "address" | "roles" | "nodeId"> & {
   readonly tenant?: string;
 };
 
-/** A clock that is more than this many ms off is wrong, and will drift further. */
+/** Upper bound in ms of `clockToleranceMs`. A clock that is further off is wrong, and will keep drifting. */
 const CLOCK_TOLERANCE_MAX_MS = 300_000;
 const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
 
@@ -40,10 +40,10 @@ export class LocalCa {
   readonly #folder: string;
   readonly #trustDomain: string;
   readonly #clock: Clock;
-  /** The newest CA in the two files, whose texts are `source`. */
+  /** Cache of the newest CA in `ca.key` and `ca.crt`. `source` is the text of both files when they were parsed. */
   #read: (CaFacts & { readonly key: string | null; readonly source: string }) | null = null;
 
-  /** Throws FAILED_PRECONDITION if a file is missing. `server` is for a folder that has no record yet. */
+  /** Throws FAILED_PRECONDITION if a file is missing. Pass `server` if the folder has no server.json yet. */
   constructor(folder: string, clock: Clock, options: { server?: ServerRecord } = {}) {
     const server = options.server ?? readServer(folder);
     if (server === null) throw new AnantaError("FAILED_PRECONDITION", `${folder} is not the folder of a joined server`);
@@ -80,7 +80,7 @@ export class LocalCa {
     return key;
   }
 
-  /** The role `manager` also gives the identity of an operator. */
+  /** Issues one certificate per role of the server. The role `manager` also gets an operator certificate. */
   issue(server: Subject): Promise<readonly { readonly role: ServerRole; readonly pem: string }[]> {
     const roles = server.roles.flatMap((role): readonly ServerRole[] => {
       if (role !== "manager") return [role];
@@ -106,12 +106,12 @@ export class LocalCa {
     return signWith({ certificate, key }, { ...identity, trustDomain: this.#trustDomain }, request);
   }
 
-  /** Makes the next CA, whose key only the servers with these public keys can read. Nothing is stored. */
+  /** Creates the next CA, with its key encrypted for each public key in `recipients`. Nothing is stored. */
   async makeSuccessor(recipients: readonly string[]) {
     const { key, generation } = this;
     const next = await makeCa(this.#trustDomain, this.#clock.wallMs(), generation + 1);
     const facts = factsOf(next.certificate);
-    // One file has both, so that no crash can separate them.
+    // Key and certificate are stored in one file, so that a crash cannot separate them.
     const sealedKeys = recipients.map((publicKey) => ({
       publicKey,
       sealed: seal(next.key + next.certificate, publicKey),
@@ -119,7 +119,7 @@ export class LocalCa {
     return { ...facts, sealedKeys, proof: proofOf(key, "successor", facts.pin) };
   }
 
-  /** Takes the key of a CA that was sealed for this server, unless it has that or a newer one. */
+  /** Decrypts and stores a CA key that was sealed for this server, unless the server has that key or a newer CA. */
   async adopt(sealed: string): Promise<void> {
     const text = unseal(sealed, requireServerFile(this.#folder, SERVER_FILES.key));
     const lead = factsOf(text).generation - this.generation;

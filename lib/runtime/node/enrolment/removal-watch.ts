@@ -1,10 +1,10 @@
 /**
- * Ends the MUX of a server that was removed from its site. Otherwise it would hear no other MUX, take itself for the
- * last one, and announce all VIPs, while the hosts drop what it sends.
+ * Stops the MUX of a server that was removed from its site. Otherwise the MUX would get no messages from its peers,
+ * assume that it is the last MUX, and announce all VIPs, while the hosts drop its packets.
  *
- * It asks all Managers, because that of its own server may not know. The answer is kept in the folder, so that it also
- * holds while no Manager can be reached. A MUX with a lease does not ask: the Managers give a removed server none.
- * It does ask at the first refusal, because some seconds later the site may have a CA that this server does not trust.
+ * The MUX asks all Managers, because the local one may not know of the removal. The answer is stored in the folder, so
+ * it also applies while no Manager is reachable. A MUX with a lease does not poll: a removed server gets no lease. But
+ * the MUX asks as soon as its certificate is refused: seconds later the site may rotate to a CA unknown here.
  */
 import { join } from "node:path";
 import { AnantaError } from "../../../core/errors.js";
@@ -14,10 +14,10 @@ import { trustEvents } from "../tls/trust-events.js";
 import { renewalCall } from "./renewal.js";
 import { knownManagers, readServerFile, SERVER_FILES, writeServerFile } from "./server-folder.js";
 
-/** Intervals in ms of the looks at the lease, and of the questions without one. */
+/** Intervals in ms: `LOOK_MS` for checking the lease, `CHECK_MS` for asking the Managers while there is no lease. */
 const LOOK_MS = 4_000;
 const CHECK_MS = 10_000;
-/** Time limit in ms for an answer. A dead Manager delays the start by so much. */
+/** Time limit in ms for a Manager's answer. A dead Manager delays the MUX's start by this time. */
 const CALL_MS = 1_000;
 
 type WatchEnv = Pick<Env, "clock" | "log">;

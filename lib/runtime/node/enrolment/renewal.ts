@@ -1,7 +1,7 @@
 /**
- * Renews the certificates in a server's folder when that of this process has half of its life left, is not valid by
- * this clock, or is of a former CA. Of processes that share a folder, the first one renews all, and the others find
- * the new files.
+ * Renews the certificates in a server's folder when this process's certificate is past half of its lifetime, is not yet
+ * valid by the local clock, or is from a former CA. If processes share a folder, the first one renews all certificates,
+ * and the others pick up the new files.
  *
  * A Manager signs by itself, so a site starts also when all its certificates have expired. Other processes ask a
  * Manager, over a connection that needs no certificate.
@@ -35,7 +35,7 @@ export interface RenewalOptions {
   readonly store: CertificateStore;
   /** Returns new certificates. Default: the Managers are asked. */
   readonly issue?: Issue;
-  /** CA of a Manager, whose key is kept up to date, too. */
+  /** The local CA, if this process is a Manager. Its key is kept up to date, too. */
   readonly ca?: LocalCa;
 }
 
@@ -61,7 +61,7 @@ export class Renewal {
       loop.wake();
     });
     await loop.run();
-    // A learner opens no connection by which it would notice.
+    // A Manager checks for a missed CA rotation once: as a Raft learner it opens no connection that would reveal it.
     this.#isInDoubt ||= this.#options.ca !== undefined;
   }
 
@@ -99,7 +99,7 @@ export class Renewal {
   }
 }
 
-/** Renews the folder's certificates if that of the role is due, and then returns true. */
+/** Renews all of the folder's certificates if the certificate of `role` is due. Returns true if it renewed them. */
 export async function renewIfDue(
   env: RenewalEnv,
   folder: string,
@@ -114,7 +114,7 @@ export async function renewIfDue(
   return true;
 }
 
-/** A private key as PEM. `role` and `grant` are empty for that of a server. */
+/** A private key as PEM. `role` and `grant` are set for a role key (`role-keys.ts`), and empty for a server's key. */
 type KeyHolder = Readonly<Record<"key" | "role" | "grant", string>>;
 
 function holderOf(folder: string): KeyHolder {
@@ -128,8 +128,8 @@ function holderOf(folder: string): KeyHolder {
 }
 
 /**
- * Returns a function that asks one Manager for new certificates, with the proof of the folder's key. It follows a
- * routine rotation at once, because a process that starts asks so whether its server still belongs to the site.
+ * Returns a function that requests new certificates from one Manager, with a proof of the folder's key. The function
+ * follows a routine CA rotation at once, because a starting process uses it to check that its server was not removed.
  */
 export function renewalCall(env: Pick<Env, "clock" | "log">, folder: string, holder = holderOf(folder)) {
   const trusted = trustedIn(folder);
@@ -146,7 +146,7 @@ export function renewalCall(env: Pick<Env, "clock" | "log">, folder: string, hol
   };
 }
 
-/** Returns the epoch of a Manager's state; 0: it does not say. A Manager also names it when it refuses the key. */
+/** Returns a Manager's cluster epoch; 0: not reported. A Manager also reports the epoch when it refuses the key. */
 export async function epochAt(env: RenewalEnv, folder: string, address: string, deadlineMs: number): Promise<number> {
   try {
     return (await renewalCall(env, folder)(address, { dryRun: true, deadlineMs })).clusterEpoch;

@@ -1,13 +1,12 @@
 /**
- * Folders of a MUX and a Host Agent with keys of their own (decision 175). Each lies beside the server's folder,
- * belongs to the user of its process, and is kept up to date by that. Only root can reach all, and calls these
- * functions.
+ * Folders of a MUX and a Host Agent that have their own keys (decision 175). Each folder is next to the server's
+ * folder, and is owned and updated by the role's process. Only root can access all folders, and calls these functions.
  *
- * (F1) A role takes the CA that its server trusts.
- * (F2) A server with the role manager takes no CA from its roles. Another one does if all of them have it, so that no
- *      role can deceive the other.
- * (F3) Without a Manager no process uses the server's folder. It takes the addresses of Managers from all roles: those
- *      need no trust, because the CA decides who is one.
+ * (F1) A role adopts the CA that its server trusts.
+ * (F2) A server with the role manager never adopts a CA from its roles. Any other server adopts one only if all its
+ *      roles have it, so that no role can deceive another.
+ * (F3) On a server without a Manager, no process updates the server's folder. It gets the Managers' addresses from all
+ *      role folders. Addresses need no trust, because only a certificate from the CA makes a peer a Manager.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -34,14 +33,14 @@ import {
 } from "./server-folder.js";
 import { followSuccessor, trust, trustedIn } from "./site-trust.js";
 
-/** Maximum number of Managers that are taken from one role. */
+/** Maximum number of Manager addresses copied from one role's folder. */
 const ADDRESSES_MAX = 16;
 
-/** Returns the complete ones. */
+/** Returns the role folders that are complete, i.e. contain server.json. */
 export const roleFolders = (folder: string): readonly string[] =>
   KEYED_ROLES.map((role) => roleFolderOf(folder, role)).filter((one) => existsSync(`${one}/${SERVER_FILES.server}`));
 
-/** Makes or replaces the folders. A server without the key of the CA asks a Manager. */
+/** Creates or replaces the role folders. A server without the CA's key requests the certificates from a Manager. */
 export async function writeRoleFolders(env: RenewalEnv, folder: string, server: ServerRecord): Promise<void> {
   for (const role of server.roles.filter(isKeyedRole)) await writeRoleFolder(env, folder, server, role);
 }
@@ -77,7 +76,7 @@ function isIntact(own: string, role: KeyedRole): boolean {
   }
 }
 
-/** Mends damaged folders. Then passes on what the processes have learnt, until that no longer changes. */
+/** Repairs damaged role folders. Then copies CA and Manager addresses between the folders until nothing changes. */
 export async function syncFolders(env: RenewalEnv, folder: string, server: ServerRecord): Promise<void> {
   const roles = server.roles.filter(isKeyedRole);
   for (const role of roles)

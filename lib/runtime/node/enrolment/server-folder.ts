@@ -2,14 +2,14 @@
  * Folder with the identity of a server that has joined a site.
  *
  *     node.key        key of the server, the same for all its certificates. It never leaves the server
- *     ROLE.crt        certificates of its Manager, MUX, host and operator, as far as it has them
- *     ca.crt          certificate of the site's authority
- *     ca.key          key of the authority, after a rotation with its certificate; only where a Manager runs
+ *     ROLE.crt        certificate for each of the server's roles: manager, mux, host, operator
+ *     ca.crt          certificate of the site's CA
+ *     ca.key          key of the CA, after a rotation also its certificate; only where a Manager runs
  *     contact.json    pin of the site, and the Manager that was asked for the join
- *     server.json     what the server has joined as. It is written last: without it the join is not complete
- *     managers.json   newest list of the Managers that a process has heard
+ *     server.json     the server's name, address and roles. It is written last: without it the join is not complete
+ *     managers.json   newest list of the Managers that a process has received
  *     removed.txt     reason why the MUX does not start: the site has removed the server
- *     level.txt       feature level of the site, from 9 on, as a MUX or Host Agent has last heard it
+ *     level.txt       feature level of the site, from 9 on, as a MUX or Host Agent last received it
  *
  * A MUX or Host Agent with a key of its own has such a folder for itself (`role-folders.ts`).
  */
@@ -48,7 +48,7 @@ const serverRecord = z.object({
   name: z.string(),
   address: z.string(),
   roles: z.array(z.enum(ALL_ROLES)).readonly(),
-  /** 0: the server runs no Manager, also if it has that role. */
+  /** Raft node id of the server's Manager. 0: the server runs no Manager, even if it has that role. */
   nodeId: z.number(),
   isFounder: z.boolean(),
   clusterId: z.string(),
@@ -56,9 +56,9 @@ const serverRecord = z.object({
   certificateSeconds: z.number().min(CERTIFICATE_SECONDS.min).max(CERTIFICATE_SECONDS.max),
   /** Feature level of the site at the time of the join. Absent: below 9. */
   featureLevel: z.number().optional(),
-  /** Choices of `ananta init` that every server gets. */
+  /** Options of `ananta init`, which every joining server receives. */
   setup: z.string(),
-  /** Managers at the time of the join, with that of this server. */
+  /** Managers at the time of the join, including this server's own. */
   replicas: z.array(z.object({ nodeId: z.number(), raftAddress: z.string(), apiAddress: z.string() })).readonly(),
 });
 
@@ -83,7 +83,7 @@ export function readServerFile(folder: string, name: string): string | null {
   try {
     return readPlainFile(path);
   } catch (cause) {
-    const { code, message } = cause as NodeJS.ErrnoException; // of node:fs
+    const { code, message } = cause as NodeJS.ErrnoException; // thrown by node:fs
     if (code === "ENOENT") return null;
     const reason = code === "EACCES" ? "run this as root" : message;
     throw new AnantaError("FAILED_PRECONDITION", `cannot read ${path}: ${reason}`, { path }, { cause });
@@ -92,7 +92,7 @@ export function readServerFile(folder: string, name: string): string | null {
 
 const FILE_BYTES_MAX = 64 * 1_024 * 1_024;
 
-/** Root reads the folders of other users, so a pipe or a device there must not hold it up. */
+/** Root reads folders that other users own, so a FIFO or a device placed there must not block the read. */
 function readPlainFile(path: string): string {
   const file = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK);
   try {
@@ -133,13 +133,13 @@ export const readServer = (folder: string): ServerRecord | null => readJson(fold
 export const readContact = (folder: string): z.infer<typeof contact> | null =>
   readJson(folder, SERVER_FILES.contact, contact);
 
-/** Throws after an I/O error: the list may be intact, and its epoch keeps out the Managers from before a restore. */
+/** Throws after an I/O error: the list may be intact, and its epoch is needed to refuse pre-restore Managers. */
 function readManagers(folder: string): z.infer<typeof managerList> | null {
   try {
     return readJson(folder, SERVER_FILES.managers, managerList);
   } catch (caught) {
     if (mayPass(AnantaError.from(caught).cause)) throw caught;
-    return null; // the next list replaces it
+    return null; // a damaged list is overwritten by the next one
   }
 }
 
@@ -152,7 +152,7 @@ function listedManagers(folder: string): readonly string[] | null {
   }
 }
 
-/** API addresses of the Managers: the newest known ones, that of this server first. */
+/** Returns the newest known API addresses of the Managers, this server's own Manager first. */
 export function knownManagers(folder: string): readonly string[] {
   const server = readServer(folder);
   const own = server?.replicas.find(({ nodeId }) => nodeId === server.nodeId)?.apiAddress;
@@ -160,17 +160,17 @@ export function knownManagers(folder: string): readonly string[] {
   return [...all.filter((address) => address === own), ...all.filter((address) => address !== own)];
 }
 
-/** Newest cluster epoch that a process of this server has heard of; 0: none. */
+/** Newest cluster epoch that a process of this server has received; 0: none. */
 export const rememberedEpoch = (folder: string): number => readManagers(folder)?.clusterEpoch ?? 0;
 
-/** Replaces the record and the list of Managers. The next list that a Manager of that epoch sends replaces this one. */
+/** Overwrites server.json and the list of Managers. The list has index 0, so a Manager's next list replaces it. */
 export async function amendServer(folder: string, server: ServerRecord, addresses: readonly string[]): Promise<void> {
   const clusterEpoch = Math.max(server.clusterEpoch, rememberedEpoch(folder));
   await writeServerJson(folder, SERVER_FILES.managers, { addresses, clusterEpoch, index: 0 });
   await writeServerJson(folder, SERVER_FILES.server, server);
 }
 
-/** Stores the list, unless the folder has it or a newer one. Older releases may have left out learners. */
+/** Stores the list unless the folder has it or a newer one. A longer list wins a tie: old releases omit learners. */
 export async function rememberManagers(folder: string, told: ReportedManagers): Promise<void> {
   const list = { addresses: told.addresses ?? [], clusterEpoch: told.clusterEpoch ?? 0, index: told.index ?? 0 };
   const known = readManagers(folder);
@@ -183,7 +183,7 @@ export async function rememberManagers(folder: string, told: ReportedManagers): 
   await writeServerJson(folder, SERVER_FILES.managers, list);
 }
 
-/** 0: below level 9, or not known. */
+/** Returns the stored feature level of the site; 0: below level 9, or not known. */
 export const rememberedLevel = (folder: string): number => Number(readServerFile(folder, SERVER_FILES.level)) || 0;
 
 export async function rememberLevel(folder: string, level: number): Promise<void> {
@@ -197,14 +197,14 @@ export async function writeCertificates(
   folder: string,
   certificates: readonly { readonly role: string; readonly pem: string }[],
 ): Promise<void> {
-  // No process watches that of the operator, so it comes first.
+  // The operator's certificate is written first: no process watches it, so none would renew it after a crash.
   for (const role of ALL_ROLES.toReversed()) {
     const pem = certificates.find((one) => one.role === role)?.pem;
     if (pem !== undefined) await writeServerFile(folder, certificateFileOf(role), pem);
   }
 }
 
-/** Others may pass through the parents, which also have the data folders of the processes. */
+/** Creates the folder with mode 0700. Its parents get 0755, because they also contain the processes' data folders. */
 export async function makeServerFolder(folder: string): Promise<void> {
   await attempt(folder, async () => {
     await mkdir(join(folder, ".."), { recursive: true, mode: 0o755 });
@@ -212,7 +212,7 @@ export async function makeServerFolder(folder: string): Promise<void> {
   });
 }
 
-/** Replaces a file as a whole and durably. Only the owner of the folder can read it, also if root has written it. */
+/** Replaces a file atomically and durably. Only the folder's owner can read the file, even if root wrote it. */
 export async function writeServerFile(folder: string, name: string, text: string): Promise<void> {
   const path = join(folder, name);
   await attempt(path, async () => writeAtomically(path, text, { mode: OWNER_ONLY, owner: await stat(folder) }));
@@ -222,7 +222,7 @@ async function attempt(path: string, write: () => Promise<void>): Promise<void> 
   try {
     await write();
   } catch (cause) {
-    const message = `cannot write ${path}: ${(cause as Error).message}`; // of node:fs
+    const message = `cannot write ${path}: ${(cause as Error).message}`; // thrown by node:fs
     throw new AnantaError("FAILED_PRECONDITION", message, { path }, { cause });
   }
 }

@@ -1,9 +1,9 @@
 /**
- * Which CA a server trusts, and how it comes to trust the next one (decision 174):
+ * Which CA a server trusts, and how the server adopts the next CA after a rotation (decision 174):
  *
- *     it is connected             a Manager announces the CA on the open stream
- *     it was off, routine         each CA has signed the pin of its successor, and any Manager shows these signatures
- *     it was off, after a theft   an operator brings the pin
+ *     server connected             a Manager announces the CA on the open stream
+ *     offline, routine rotation    each CA has signed its successor's pin, and any Manager serves these signatures
+ *     offline, CA key was stolen   an operator supplies the new pin
  *
  * (T1) A server never goes back to a former generation by itself.
  */
@@ -25,7 +25,7 @@ type CallEnv = Pick<Env, "clock" | "log">;
 
 export const trustedIn = (folder: string): CaFacts => factsOf(requireServerFile(folder, SERVER_FILES.ca));
 
-/** Lets the server trust a CA, unless it has a newer one (T1). Returns true if it trusts this one now. */
+/** Stores a CA as trusted if it is newer than the present one (T1). Returns true if that CA is now trusted. */
 export async function trust(folder: string, certificate: string): Promise<boolean> {
   const [present, next] = [trustedIn(folder), factsOf(certificate)];
   if (next.generation <= present.generation) return next.pin === present.pin;
@@ -33,7 +33,7 @@ export async function trust(folder: string, certificate: string): Promise<boolea
   return true;
 }
 
-/** Makes one call without a certificate. */
+/** Makes one call without a client certificate, to a Manager whose CA has the given pin. */
 export function callPinned<Request, Response>(
   { clock, log }: CallEnv,
   { pin, address, deadlineMs = CALL_MS }: { pin: string; address: string; deadlineMs?: number },
@@ -45,7 +45,7 @@ export function callPinned<Request, Response>(
 }
 
 export interface OfferedCa extends CaFacts {
-  /** True if it has the pin of the question, or follows that CA. Otherwise anybody may have made it up. */
+  /** True if this CA has the known pin, or a chain of signatures leads from that pin to it. Else it may be forged. */
   readonly isProven: boolean;
 }
 
@@ -63,7 +63,7 @@ export async function offeredCas(
     .sort((a, b) => b.generation - a.generation);
 }
 
-/** Lets the server trust a newer CA that the Managers have, if the present one has vouched for it. */
+/** Adopts a newer CA from the Managers, if a chain of signatures leads to it from the CA that is trusted now. */
 export async function followSuccessor(env: CallEnv, folder: string): Promise<void> {
   const { pin, generation } = trustedIn(folder);
   const offered = await offeredCas(env, pin, knownManagers(folder));
@@ -77,7 +77,7 @@ export async function followSuccessor(env: CallEnv, folder: string): Promise<voi
 
 export const isUntrusted = (caught: unknown): boolean => AnantaError.from(caught).facts["tls"] === true;
 
-/** Works with the pin. If the Managers have the successor of that CA, it works again with the pin of that. */
+/** Runs `work` with the pin. If TLS fails because the Managers have a successor CA, retries with that CA's pin. */
 export async function withSuccessor<Result>(
   env: CallEnv,
   pin: string,
@@ -94,7 +94,7 @@ export async function withSuccessor<Result>(
   }
 }
 
-/** Throws for a certificate that cannot be read. */
+/** Checks whether an offered CA has `knownPin` or is a signed successor. Throws for an unreadable certificate. */
 export function judged({ certificate, successors }: ananta.v1.Authority, knownPin: string): OfferedCa {
   const reached = successors.reduce((pin, next) => {
     const signer = next.proof ? provenKey(next.proof, "successor", next.pin) : null;

@@ -2,17 +2,17 @@
  * Opens a LevelDB store without losing what cannot be read (decision 203).
  *
  * LevelDB replays its write-ahead logs into a table, and then deletes them. Without `paranoid_checks`, which its
- * binding does not offer, it does so also when it could not list, open or read a log, and tells only its info log. And if
- * it does not see the file CURRENT, it begins an empty store and deletes all tables.
+ * binding does not offer, it also deletes logs that it failed to list, open or read, and reports that only in its info
+ * log. If it does not find the file CURRENT, it creates an empty store and deletes all tables.
  *
- *     read the logs -> link all files into a copy -> LevelDB opens -> read its info log -> owner checks -> discard the copy
+ *     read the logs -> hard-link a copy -> LevelDB opens -> read its info log -> owner checks -> discard the copy
  *
  * (L1) A folder with records never becomes an empty store.
  * (L2) After a failed system call the logs are put back, and the store is not used. The next attempt replays them
  *      again. That is harmless, because records keep their sequence numbers and nothing was written in between.
- * (L3) Damage does not go away, so the store is used without the damaged records, and the copy is kept.
- * (L4) LevelDB does not notice all damage, such as a file that has lost its end. The copy therefore stays until a check
- *      by the store's owner has come to an end, if need be in a later attempt.
+ * (L3) Damage is permanent, so the store is used without the damaged records, and the copy is kept.
+ * (L4) LevelDB does not notice all damage, such as a truncated file. The copy therefore stays until the owner's
+ *      `StoreCheck` has completed, in a later attempt if necessary.
  */
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -22,7 +22,7 @@ import { ifAbsent, storageFailure, systemCode } from "../file-errors.js";
 import { StoreCopy } from "./store-copy.js";
 import { holdsRecords, isLog, logName, numberOf, readReplay, type Replay } from "./store-files.js";
 
-/** Distance of a log that is put back from all other files. LevelDB empties a log whose number it draws itself. */
+/** Gap between existing file numbers and those of restored logs. LevelDB truncates a log if it reuses its number. */
 const NUMBER_GAP = 100;
 
 export type DamageLog = Pick<Log, "error">;
@@ -54,7 +54,7 @@ export async function openStore(folder: string, log: DamageLog | undefined, chec
       await copy.discard();
       throw storageFailure("read the store in", folder, failure);
     }
-    // (L4) The oldest copy has all that interrupted attempts have dropped. The others would pile up while starts fail.
+    // (L4) The oldest copy has every record that interrupted attempts dropped. Newer copies would only pile up.
     for (const one of left.slice(1)) await one.discard();
     const copies = [...left.slice(0, 1), copy];
     if (replay.damage !== null) await keep(copies, replay.damage); // (L3)
@@ -70,7 +70,7 @@ export async function openStore(folder: string, log: DamageLog | undefined, chec
 const logsOf = (names: readonly string[]): readonly string[] =>
   names.filter(isLog).sort((a, b) => numberOf(a) - numberOf(b));
 
-/** Does what an interrupted attempt has left undone (L2, L3). LevelDB's info log is still that of this attempt. */
+/** Finishes the work of an interrupted attempt (L2, L3). LevelDB's info log still describes that attempt. */
 async function finishInterrupted(folder: string, keep: Keep): Promise<void> {
   const names = await readdir(folder);
   const left = StoreCopy.leftIn(folder, names);
@@ -84,7 +84,7 @@ async function finishInterrupted(folder: string, keep: Keep): Promise<void> {
   else if (replay.damage !== null) await keep(left, replay.damage);
 }
 
-/** Returns the number of bytes. A lasting read error thus ends every attempt before LevelDB changes anything. */
+/** Reads all logs and returns their total size. A persistent read error thus fails before LevelDB changes anything. */
 async function readAll(folder: string, logs: readonly string[]): Promise<number> {
   let byteCount = 0;
   for (const path of logs.map((name) => join(folder, name))) {
@@ -104,15 +104,16 @@ async function openLevel(folder: string, createIfMissing: boolean): Promise<Stor
   return level;
 }
 
-/** LevelDB takes a failed listing for the end of the folder, so the info log must also name the newest log. */
+/** LevelDB treats a failed directory read as the end of the listing, so its info log must name the newest log. */
 function failureOf({ logs: replayed, failure }: Replay, logs: readonly string[]): string | null {
-  const newest = logs.at(-1)!; // one of them has bytes
+  const newest = logs.at(-1)!; // the caller found a non-empty log
   return failure ?? (replayed.includes(numberOf(newest)) ? null : `LevelDB does not report that it has read ${newest}`);
 }
 
 /**
- * LevelDB replays only logs with a number above those that it is done with. An old record hides a newer one if it is
- * replayed later. So the logs keep their order, the newest returns first, and those before the replay stay out.
+ * Restores the logs under higher numbers, because LevelDB skips numbers that it has finished. An old record that is
+ * replayed later would hide a newer one. So the logs keep their order, the newest is restored first, and logs older
+ * than the first replayed one are left out.
  */
 async function putLogsBack(folder: string, copy: StoreCopy, logs: readonly string[], replay: Replay): Promise<void> {
   const first = replay.logs[0] ?? 0;

@@ -1,6 +1,6 @@
 /**
  * Copy of a store's files, made of hard links in a folder inside the store's own. LevelDB changes no file of an earlier
- * run, so the copy stays as it is, and takes no space until LevelDB deletes the originals.
+ * run, so the copy stays as it is, and uses no space until LevelDB deletes the originals.
  *
  *     opening-TIME-ID   the store is being opened, or that was interrupted
  *     damaged-TIME-ID   the store was damaged. Only an operator removes this copy
@@ -31,7 +31,7 @@ export class StoreCopy {
     const copy = new StoreCopy(folder, `${time}-${randomBytes(2).toString("hex")}`);
     await mkdir(copy.path);
     try {
-      // If another process has the store open, files may vanish. The lock then refuses this one.
+      // If another process has the store open, files may vanish. LevelDB's lock then makes this attempt fail.
       for (const name of names.filter(isPartOfStore))
         await linkOrCopy(join(folder, name), join(copy.path, name)).catch(ifAbsent(undefined));
     } catch (caught) {
@@ -51,14 +51,14 @@ export class StoreCopy {
     return join(this.#folder, (this.#isKept ? DAMAGED : OPENING) + this.#suffix);
   }
 
-  /** Gives a file of the copy back to the store, durably, as `newName`. The copy stays whole, so this can be repeated. */
+  /** Durably restores a file from the copy to the store as `newName`. The copy is unchanged, so this is repeatable. */
   async putBack(name: string, newName: string): Promise<void> {
     await linkOrCopy(join(this.path, name), join(this.#folder, newName));
     await syncFolder(join(this.#folder, newName)); // syncs a file, too
     await syncFolder(this.#folder);
   }
 
-  /** Makes the copy permanent. Returns false if it was so already. */
+  /** Makes the copy permanent. Returns false if it already was. */
   async keep(): Promise<boolean> {
     if (this.#isKept) return false;
     await syncFolder(this.path);
@@ -68,7 +68,7 @@ export class StoreCopy {
     return true;
   }
 
-  /** Removes the copy, unless it is kept. Never rejects: what remains only takes space until the next start. */
+  /** Deletes the copy, unless it is kept. Never rejects: leftover files only use space until the next start. */
   async discard(): Promise<void> {
     if (!this.#isKept) await rm(this.path, { recursive: true, force: true }).catch(() => undefined);
   }

@@ -15,15 +15,15 @@ export const logName = (number: number): string => `${String(number).padStart(6,
 
 /** What LevelDB did with the write-ahead logs when the store was last opened. */
 export interface Replay {
-  /** Numbers of the logs that it tried to read. */
+  /** Numbers of the logs that LevelDB tried to read. */
   readonly logs: readonly number[];
-  /** First failed system call that it ignored, or null. */
+  /** First failed system call that LevelDB ignored, or null. */
   readonly failure: string | null;
-  /** First damaged record that it skipped, or null. */
+  /** First damaged record that LevelDB skipped, or null. */
   readonly damage: string | null;
 }
 
-/** An info log that cannot be read names no log, so nothing counts as replayed. */
+/** Parses LevelDB's info log. If that file cannot be read, no write-ahead log counts as replayed. */
 export async function readReplay(folder: string): Promise<Replay> {
   const text = await readFile(join(folder, "LOG"), "utf8").catch(() => "");
   const ignored = text.match(/(?<=\(ignoring error\) |Ignoring error ).*/g) ?? [];

@@ -1,4 +1,4 @@
-/** A certificate authority with its key, wherever that is kept. */
+/** Creates certificate authorities, signs certificates with them, and reads Ananta's fields from certificates. */
 import { X509Certificate } from "node:crypto";
 import type { Identity } from "../../../core/identity.js";
 import { pinOf } from "../../key-proof.js";
@@ -7,10 +7,10 @@ import type { Issued } from "./issue.js";
 const YEAR_DAYS = 365;
 const DAY_MS = 86_400_000;
 const SITE_YEARS = 30;
-/** Bounds in ms of the time for which a certificate is valid before its issue, because clocks differ. */
+/** Bounds in ms of how far a certificate is backdated, to tolerate clock skew. */
 const BACKDATED_MS = { min: 30_000, max: 3_600_000 };
 
-/** Its library takes 3 MB, and most processes rarely need it. */
+/** Loaded on demand: the X.509 library needs 3 MB, and most processes rarely issue a certificate. */
 const issuing = () => import("./issue.js");
 
 export const backdatedMs = (lifeSeconds: number): number =>
@@ -24,7 +24,7 @@ export const isCredential = ({ subject }: X509Certificate): boolean => /^OU=cred
 
 export const localityOf = ({ subject }: X509Certificate): string | null => /^L=(.*)$/m.exec(subject)?.[1] ?? null;
 
-/** Returns "" for a certificate without a grant. */
+/** Returns the role grant (`role-keys.ts`) in the certificate's subject, or "" if there is none. */
 export const grantIn = ({ subject }: X509Certificate): string => /^description=grant (\S+)$/m.exec(subject)?.[1] ?? "";
 
 /** Certificate, pin and generation of a CA, without its key. */
@@ -40,7 +40,7 @@ export function factsOf(pem: string): CaFacts {
   return { certificate: parsed.toString(), pin: pinOf(parsed.publicKey), generation: generationOf(parsed) };
 }
 
-/** Makes a site's CA. It is valid from a year ago, so that the site outlives a correction of this clock. */
+/** Creates a site's CA. It is backdated by a year, so that it stays valid if this machine's clock is set back. */
 export async function makeCa(trustDomain: string, nowMs: number, generation = 1): Promise<Issued> {
   const lifetime = { nowMs: nowMs - YEAR_DAYS * DAY_MS, days: (1 + SITE_YEARS) * YEAR_DAYS };
   return (await issuing()).issueCa(trustDomain, lifetime, generation);

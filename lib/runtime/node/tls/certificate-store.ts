@@ -1,6 +1,6 @@
 /**
- * The certificates in use. They are read again when a file changes; connections that exist go on. Files that cannot be
- * used, such as half-written ones, change nothing and are reported.
+ * The certificates in use. They are reloaded when a file changes; open connections are not affected. Unusable files,
+ * such as half-written ones, are logged and ignored.
  */
 import { readFileSync, statSync } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
@@ -11,7 +11,7 @@ import type { Clock, Log } from "../../env.js";
 import { type Certificates, type CertificateTexts, isoTime, parseCertificates } from "./certificates.js";
 import { type CertificatePaths, certificatePaths, type TlsMode, type TlsSettings } from "./settings.js";
 
-/** Interval in ms for looking at the files. */
+/** Interval in ms for checking whether the files have changed. */
 const CHECK_MS = 2_000;
 
 /** Permission of a file that lets every user of the machine read it. */
@@ -31,7 +31,7 @@ export class CertificateStore {
   readonly #log: Log;
   #current: Certificates;
   #warnings: readonly string[] = [];
-  /** Status of the files when they were last read. */
+  /** Inodes, sizes and times of the files when they were last read. */
   #version: string;
   /** Last problem that was reported; "": none. */
   #problem = "";
@@ -59,7 +59,7 @@ export class CertificateStore {
     return this.#warnings;
   }
 
-  /** Looks at the files from time to time, without keeping the process alive. */
+  /** Polls the files for changes, without keeping the process alive. */
   watch(): this {
     this.#interval ??= setInterval(() => void this.refresh(), CHECK_MS).unref();
     return this;
@@ -73,7 +73,7 @@ export class CertificateStore {
   /** Reads the files again if they have changed. Never rejects. */
   async refresh(): Promise<void> {
     try {
-      // The status is older than the text, so a later change is found by the next check.
+      // Stat before reading, so that the next check detects a change made in between.
       const statuses = await Promise.all(inOrder(this.#paths).map((path) => stat(path)));
       const version = versionOf(statuses);
       if (version === this.#version) {
@@ -144,7 +144,7 @@ function attempt<T>(read: () => T): T {
 
 function readable(caught: unknown): AnantaError {
   if (caught instanceof AnantaError) return caught;
-  const { code, path, message } = caught as NodeJS.ErrnoException; // of node:fs
+  const { code, path, message } = caught as NodeJS.ErrnoException; // thrown by node:fs
   const problem =
     code === "ENOENT" && path !== undefined
       ? `${path} does not exist; ananta certs makes it, and the setting certificates names its folder`

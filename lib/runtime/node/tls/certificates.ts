@@ -12,13 +12,13 @@ export interface Certificates {
   readonly paths: CertificatePaths;
   /** Identity of this process. */
   readonly identity: Identity;
-  /** Time in ms since 1970 when the first of these expires: the certificate, or an authority that it depends on. */
+  /** Earliest expiry time, in ms since 1970, of the certificate and the CAs in its chain. */
   readonly expiresAtMs: number;
   /** Time in ms for which the certificate itself is valid. */
   readonly lifetimeMs: number;
-  /** For connections that this process opens. */
+  /** TLS context for outgoing connections. */
   readonly context: SecureContext;
-  /** For connections that it accepts. */
+  /** TLS options for accepted connections. */
   readonly contextOptions: SecureContextOptions;
   /** Problems that do not prevent the use of the files. */
   readonly warnings: readonly string[];
@@ -76,8 +76,8 @@ export function parseCertificates(paths: CertificatePaths, texts: CertificateTex
 const TRUSTED_FOR_ALL = Buffer.from("300830060604551d2500", "hex");
 
 /**
- * PEM of an authority at which a chain may end. OpenSSL ends chains only at self-signed certificates, unless one has
- * trust settings. RFC 5280 §6.1 and SPIFFE allow any authority, such as the issuing one without its root.
+ * Returns a CA's PEM as a trust anchor. OpenSSL ends chains only at self-signed certificates, unless a certificate has
+ * trust settings. RFC 5280 §6.1 and SPIFFE allow any CA as the anchor, such as an intermediate CA without its root.
  */
 function asTrustAnchor(ca: X509Certificate, all: readonly X509Certificate[]): string {
   if (!ca.ca || issuersOf([ca], all).length > 0) return ca.toString();
@@ -87,9 +87,9 @@ function asTrustAnchor(ca: X509Certificate, all: readonly X509Certificate[]): st
   return `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`;
 }
 
-/** Key usages that only an authority may have: keyCertSign and cRLSign, in the first byte of the bit string. */
+/** Key usages that only a CA may have: keyCertSign and cRLSign, in the first byte of the bit string. */
 const SIGNING_USAGES = 0x06;
-/** DER of the extension "key usage" (OID 2.5.29.15), critical or not, up to that byte. */
+/** DER of the extension "key usage" (OID 2.5.29.15), critical or not. The group captures the first byte of usages. */
 const KEY_USAGE = /0603551d0f(?:0101(?:ff|00))?04..03....(..)/g;
 
 /**
@@ -115,18 +115,18 @@ function contextOf(options: SecureContextOptions, { certificate }: CertificatePa
 
 /** Returns null unless the certificate has exactly one URI name, and that is the SPIFFE ID of a role. */
 export function identityOf({ subjectAltName = "" }: X509Certificate): Identity | null {
-  // Node.js writes a name with a comma in quotes and escapes the comma, so no name can pass for several ones.
+  // Node.js quotes a name that contains a comma and escapes the comma, so one name cannot pose as several.
   const uris = subjectAltName.split(", ").filter((name) => name.startsWith("URI:"));
   return uris.length === 1 ? parseIdentity(uris[0]!.slice("URI:".length)) : null;
 }
 
-/** Name of a certificate in messages: "manager/1", or the subject of an authority. */
+/** Name of a certificate in messages: "manager/1", or the common name of a CA. */
 export function nameOf(certificate: X509Certificate): string {
   const identity = identityOf(certificate);
   return identity === null ? commonName(certificate.subject) : identityPath(identity);
 }
 
-/** Maximum length of a common name (RFC 5280, appendix A.1). Strangers choose their names, and logs repeat them. */
+/** Maximum length of a common name (RFC 5280, appendix A.1). Untrusted peers choose the names that are logged. */
 const NAME_CHARACTERS_MAX = 64;
 
 /**
@@ -141,7 +141,7 @@ export function commonName(name: string | undefined): string {
 /** A subject or issuer in one line; "" for an empty one. */
 export const nameInOneLine = (name: string | undefined): string => (name ?? "").replaceAll("\n", ", ");
 
-/** Says by how much a certificate is out of its time at `nowMs`; null: it is valid. */
+/** Returns a message if the certificate is expired or not yet valid at `nowMs`; null: it is valid. */
 export function timeProblem(certificate: X509Certificate, nowMs: number): string | null {
   const fromMs = Date.parse(certificate.validFrom);
   const untilMs = Date.parse(certificate.validTo);
@@ -160,7 +160,7 @@ function spanText(ms: number): string {
   return hours >= 1 ? `${hours.toFixed(1)} hours` : `${Math.ceil(ms / 60_000)} minutes`;
 }
 
-/** Returns the authorities, from the issuer of the chain up to a root. Empty: the issuer is not among them. */
+/** Returns the trusted CAs from the chain's issuer up to a root. Empty: the issuer is not in `trustedCas`. */
 function issuersOf(chain: readonly X509Certificate[], trustedCas: readonly X509Certificate[]): X509Certificate[] {
   const issuers: X509Certificate[] = [];
   let last = chain.at(-1)!; // at least one

@@ -1,10 +1,10 @@
 /**
- * One file with all that a client needs. It is PEM with text before it (RFC 7468 §5.2), so curl and other tools take
- * it as their certificate, their key and their CA:
+ * A credential: one file with everything that a client needs. It is PEM with leading text (RFC 7468 §5.2), so curl and
+ * other tools accept it as their certificate, key and CA file:
  *
  *     Identity: operator/anna
  *     Endpoints: 10.0.0.11:7400,10.0.0.12:7400
- *     the certificate, that of the CA, the key
+ *     PEM blocks: the client's certificate, the CA's certificate, the client's key
  */
 import { readFileSync } from "node:fs";
 import { AnantaError } from "../../../core/errors.js";

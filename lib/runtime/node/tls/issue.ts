@@ -25,7 +25,7 @@ const DAY_MS = 86_400_000;
 const BACKDATED_MS = 3_600_000;
 /** Maximum length of a common name (RFC 5280, appendix A.1). */
 const COMMON_NAME_MAX = 64;
-/** Attribute of a name for longer texts (RFC 4519 §2.5). Node.js can read names, but no extensions. */
+/** OID of the name attribute `description` (RFC 4519 §2.5), for longer texts. Node.js cannot read extensions. */
 const DESCRIPTION = "2.5.4.13";
 
 /** Creates a certificate authority for one trust domain. A `generation` above 1 becomes a part of its name. */
@@ -33,7 +33,7 @@ export async function issueCa(trustDomain: string, lifetime: Lifetime, generatio
   const keys = await createKeys();
   const serialNumber = randomSerial();
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    // The serial number makes names of authorities unique, so that two of them can be trusted during a rotation.
+    // The serial number makes CA names unique, so that two CAs can be trusted during a rotation.
     name: [
       { O: [trustDomain] },
       ...(generation > 1 ? [{ OU: [`generation ${generation}`] }] : []),
@@ -54,8 +54,8 @@ export async function issueCa(trustDomain: string, lifetime: Lifetime, generatio
 }
 
 /**
- * Creates a certificate for both ends of a connection. `hosts` are DNS names and addresses of the server, for clients
- * that check them. It ends with its authority at the latest.
+ * Creates a certificate for use by both clients and servers. `hosts` are DNS names and addresses of the server, for
+ * clients that check them. The certificate expires no later than its CA.
  */
 export async function issueCertificate(
   ca: Issued,
@@ -73,7 +73,7 @@ export interface CertificateRequest {
   /** SubjectPublicKeyInfo in DER. */
   readonly publicKey: Uint8Array;
   readonly hosts: readonly string[];
-  /** Machine of the owner, for the subject. */
+  /** Subject attribute L. On Kubernetes it identifies the node on which the certificate's owner runs. */
   readonly locality?: string | undefined;
   /** Validity in ms since 1970. */
   readonly fromMs: number;
@@ -126,7 +126,7 @@ const validity = ({ nowMs, days }: Lifetime): { readonly notBefore: Date; readon
 /** Hexadecimal, 16 bytes. The first digit is 4 to 7, so that the number is positive and has no leading zeros. */
 function randomSerial(): string {
   const bytes = webcrypto.getRandomValues(new Uint8Array(16));
-  bytes[0] = (bytes[0]! & 0x3f) | 0x40; // 16 bytes
+  bytes[0] = (bytes[0]! & 0x3f) | 0x40; // index 0 exists
   return Buffer.from(bytes).toString("hex");
 }
 

@@ -1,6 +1,6 @@
 /**
- * Decides after a TLS handshake whether the peer's certificate is accepted. OpenSSL has checked it against the
- * authorities and the clock; here its result becomes a message that says what to do, and the SPIFFE ID is checked.
+ * Decides after a TLS handshake whether the peer's certificate is accepted. OpenSSL has checked it against the CAs and
+ * the clock. This file turns OpenSSL's result into a message with a remedy, and checks the SPIFFE ID.
  */
 import { type KeyObject, X509Certificate } from "node:crypto";
 import type { TLSSocket } from "node:tls";
@@ -22,12 +22,12 @@ export type PeerCheck =
 
 export interface Checker {
   readonly certificates: Certificates;
-  /** This side in messages, for example "manager/1" or "this process". */
+  /** Name of the local side in error messages, for example "manager/1" or "this process". */
   readonly name: string;
   readonly nowMs: number;
 }
 
-/** Results of OpenSSL that mean that no known authority has signed the certificate. */
+/** OpenSSL error codes that mean that no trusted CA has signed the certificate. */
 const UNKNOWN_CA: ReadonlySet<string> = new Set([
   "DEPTH_ZERO_SELF_SIGNED_CERT",
   "SELF_SIGNED_CERT_IN_CHAIN",
@@ -37,12 +37,12 @@ const UNKNOWN_CA: ReadonlySet<string> = new Set([
   "CERT_SIGNATURE_FAILURE",
 ]);
 
-/** Never throws: a stranger chooses every byte of the certificate. */
+/** Never throws, because an unauthenticated peer controls every byte of the certificate. */
 export function checkPeer(socket: TLSSocket, checker: Checker): PeerCheck {
   try {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) return refused("it presents no certificate: give it one of this site");
-    // Node.js gives a code here, whatever its types say.
+    // At run time `authorizationError` is a code string, although its type is Error.
     const code = socket.authorized ? null : String(socket.authorizationError);
     if (UNKNOWN_CA.has(code ?? "")) trustEvents.emit("unknown");
     const check = checkCertificate(certificate, code, checker);
@@ -84,8 +84,8 @@ const refused = (problem: string): PeerCheck => ({ kind: "refused", problem });
 
 function problemOf(certificate: X509Certificate, code: string, { certificates, name, nowMs }: Checker): string {
   const { paths, contextOptions } = certificates;
-  const ownGeneration = (): number => generationOf(new X509Certificate(contextOptions.cert as string)); // of a file
-  // The former CA may be stolen, so nobody is told to trust it.
+  const ownGeneration = (): number => generationOf(new X509Certificate(contextOptions.cert as string)); // PEM text
+  // The former CA's key may have been stolen, so this message does not advise trusting that CA.
   if (UNKNOWN_CA.has(code) && generationOf(certificate) !== ownGeneration())
     return (
       `${name} does not know the CA of ${nameOf(certificate)}, because one of them has missed a rotation: make a new ` +

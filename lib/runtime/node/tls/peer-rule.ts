@@ -1,6 +1,6 @@
 /**
- * A further condition for the peers of all TLS connections of this process, in both directions. Unlike the files of
- * TLS, it also applies to connections that are open. The pods of the chart revoke certificates with it.
+ * An additional check of the peers of all this process's TLS connections, incoming and outgoing. Unlike a change of the
+ * certificate files, it also applies to open connections. The Helm chart's pods use it to revoke certificates.
  */
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
@@ -11,7 +11,7 @@ export type PeerRule = (certificate: X509Certificate) => string | null;
 let rule: PeerRule | null = null;
 const admitted = new Map<Socket, X509Certificate>();
 
-/** Ends the connections that an earlier rule has admitted, and that this one refuses. */
+/** Sets the rule, and closes the connections that an earlier rule admitted and the new rule refuses. */
 export function setPeerRule(next: PeerRule): void {
   rule = next;
   for (const [socket, certificate] of admitted) if (next(certificate) !== null) socket.destroy();

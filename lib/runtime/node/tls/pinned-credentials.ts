@@ -1,7 +1,7 @@
 /**
- * Credentials of a server that has no valid certificate. It trusts a Manager whose certificate is signed by the
- * authority with the pin, which the Manager sends along. Nothing is sent before that is checked. The times in the
- * certificates are not checked, so that the Manager can tell a server that its clock is wrong.
+ * gRPC credentials for a server that has no valid certificate. They trust a Manager whose certificate is signed by the
+ * pinned CA; the Manager sends the CA's certificate along. No request is sent before that check. Validity periods are
+ * not checked, so that the Manager can tell a server that its clock is wrong.
  */
 import { CallCredentials, ChannelCredentials } from "@grpc/grpc-js";
 import { X509Certificate } from "node:crypto";
@@ -14,7 +14,7 @@ import { ENROLMENT_SERVER_NAME } from "./unauthenticated-server.js";
 
 type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 
-/** Trusts any server. It is for calls that send no secret, and whose answer proves itself. */
+/** Pin that trusts any server. Only for calls that send no secret and whose answer is verified by its signatures. */
 export const ANY_PIN = "any";
 
 export class PinnedCredentials extends ChannelCredentials {
@@ -78,7 +78,7 @@ function handshake(socket: Socket): Promise<TLSSocket | null> {
       servername: ENROLMENT_SERVER_NAME,
       ALPNProtocols: ["h2"],
       minVersion: "TLSv1.3",
-      rejectUnauthorized: false, // the pin decides
+      rejectUnauthorized: false, // `#isManager` checks the pin instead
     });
     secured.once("secureConnect", () => resolve(secured));
     secured.on("error", (error: NodeJS.ErrnoException) =>

@@ -10,14 +10,14 @@ import { errorAnswer } from "../../http.js";
 import { statusOf } from "../grpc-status.js";
 import { isGrpc, whenProtocolKnown } from "../http-protocol.js";
 
-/** Time in ms for other calls that the caller made at the same time. Then it must connect again. */
+/** Time in ms from the first call until the connection is closed, so that concurrent calls also get the reason. */
 const CLOSE_AFTER_MS = 100;
 /** Time in ms after which a connection is closed, whatever its caller does. */
 const LIFETIME_MS = 10_000;
-/** Limits for a stranger: calls at a time, and megabytes of HTTP/2's own state. */
+/** Limits for a refused connection: concurrent calls, and megabytes of HTTP/2 session state. */
 const LIMITS = { settings: { maxConcurrentStreams: 100 }, maxSessionMemory: 1 };
 
-/** The remedy may depend on the kind of caller. */
+/** Errors for gRPC and for HTTP callers, which may need different advice. */
 type Reasons = Readonly<Record<"grpc" | "http", AnantaError>>;
 
 export class Refusals {

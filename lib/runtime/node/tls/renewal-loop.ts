@@ -1,4 +1,4 @@
-/** Keeps the certificate of a process valid, whoever issues it: its own CA, a Manager, or the keeper of a cluster. */
+/** Keeps a process's certificate valid, whoever issues it: a local CA, a Manager, or the Kubernetes site operator. */
 import { X509Certificate } from "node:crypto";
 import { AnantaError } from "../../../core/errors.js";
 import { BACKOFF, backoffMs } from "../../../core/retry.js";
@@ -62,11 +62,11 @@ export class RenewalLoop {
   }
 }
 
-/** True if the certificate is of another CA, has less than half of its life left, or is not valid yet. All is PEM. */
+/** True if the certificate is from another CA, is past half of its lifetime, or is not yet valid. Inputs are PEM. */
 export const isDue = (certificate: string, ca: string, nowMs: number): boolean =>
   !isIssuedBy(certificate, ca) || isOld(certificate, nowMs);
 
-/** Throws if a new certificate would be due at once. An issuer with a wrong clock must not replace one that works. */
+/** Throws if a new certificate is already due, so that an issuer with a wrong clock cannot replace a working one. */
 export function checkRenewed(certificate: string, ca: string, nowMs: number): void {
   if (!isIssuedBy(certificate, ca)) throw new AnantaError("UNAVAILABLE", "the CA has changed meanwhile");
   if (isOld(certificate, nowMs))
@@ -85,7 +85,7 @@ function isOld(certificate: string, nowMs: number): boolean {
 }
 
 const PARSED_MAX = 8;
-/** Parsing is most of the work of a check. */
+/** Cache of parsed certificates by PEM text. Parsing is most of the cost of a renewal check. */
 const parsedByText = new Map<string, X509Certificate>();
 
 function parsed(pem: string): X509Certificate {

@@ -11,7 +11,7 @@ import { keyOfText, keyText, newKey } from "../../key-proof.js";
 
 const CIPHER = "aes-256-gcm";
 const TAG = { authTagLength: 16 };
-/** Each key encrypts one message. */
+/** An all-zero nonce is safe, because each key encrypts only one message. */
 const NONCE = new Uint8Array(12);
 
 function sharedKey(own: string, other: string, ephemeral: string): Uint8Array {
@@ -19,7 +19,7 @@ function sharedKey(own: string, other: string, ephemeral: string): Uint8Array {
   return new Uint8Array(hkdfSync("sha256", secret, ephemeral, "ananta sealed", 32));
 }
 
-/** `recipient` is a `keyText`. */
+/** Encrypts `secret` for `recipient`, a public key as `keyText`. */
 export function seal(secret: string, recipient: string): string {
   const key = newKey();
   const ephemeral = keyText(createPublicKey(key));
@@ -28,7 +28,7 @@ export function seal(secret: string, recipient: string): string {
   return [ephemeral, bytes.toString("base64"), cipher.getAuthTag().toString("base64")].join(".");
 }
 
-/** `key` is the recipient's, as PEM. Throws if it is another one, or the text is damaged. */
+/** Decrypts with the recipient's private key, as PEM. Throws if the key is wrong or the text is damaged. */
 export function unseal(sealed: string, key: string): string {
   const [ephemeral = "", bytes = "", tag = ""] = sealed.split(".");
   const decipher = createDecipheriv(CIPHER, sharedKey(key, ephemeral, ephemeral), NONCE, TAG);

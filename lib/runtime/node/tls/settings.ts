@@ -4,9 +4,9 @@
  *     tls            off: plain text. both: TLS, and plain text with peers that do not speak TLS. required: only TLS
  *     certificates   folder with the three files; each has also a setting for a path of its own
  *
- *     node.crt   certificateFile   PEM: own certificate, then intermediate authorities if there are any
+ *     node.crt   certificateFile   PEM: own certificate, then intermediate CAs if there are any
  *     node.key   keyFile           PEM: its private key, not encrypted, readable by the process's user only (mode 0600)
- *     ca.crt     caFile            PEM: certificates of all authorities that peers are trusted from, one or more
+ *     ca.crt     caFile            PEM: certificates of all trusted CAs, one or more
  *
  * The certificate has exactly one URI name, the SPIFFE ID of its owner (lib/core/identity.ts). It is used by clients
  * and servers: with an extended key usage, it needs both `clientAuth` and `serverAuth`. Host names are not compared.
@@ -43,7 +43,7 @@ export interface TlsSettings {
 
 /**
  * True if a process may listen beyond loopback. With `tls: required`, gRPC is safe there; messages between MUXes are
- * signed, and metrics and health only tell.
+ * signed, and the metrics and health endpoints are read-only.
  */
 export const mayListenBeyondLoopback = ({ insecure, tls }: Pick<TlsSettings, "tls"> & { readonly insecure: boolean }) =>
   insecure || tls === "required";
@@ -64,7 +64,7 @@ export const CERTIFICATE_FILES = { certificate: "node.crt", key: "node.key", caB
 export interface CertificatePaths {
   readonly certificate: string;
   readonly key: string;
-  /** Certificates of the authorities that peers are trusted from. */
+  /** Certificates of the trusted CAs. */
   readonly caBundle: string;
 }
 

@@ -1,9 +1,9 @@
 /**
- * Credentials with which grpc-js opens connections over TLS. Each connection uses the certificates of its moment and
- * checks that the server is a Manager of the same site; its host name does not matter.
+ * Credentials with which grpc-js opens TLS connections. Each new connection uses the current certificates and checks
+ * that the server is a Manager of the same site; the server's host name is not checked.
  *
- * In the mode `both`, a server that does not speak TLS gets plain text. This is remembered for the connections that
- * follow soon, until the first of them ends: a server can only change its mode by a restart, which ends them all.
+ * In mode `both`, the client falls back to plain text if a server does not speak TLS. The fallback is cached for
+ * `PLAIN_MS`, or until a plain connection ends: a server changes its mode only by a restart, which ends them all.
  */
 import { CallCredentials, ChannelCredentials } from "@grpc/grpc-js";
 import { connect as connectTcp, type Socket } from "node:net";
@@ -122,11 +122,11 @@ function tlsConnection(socket: Socket, secureContext: SecureContext): Promise<TL
       rejectUnauthorized: false, // `checkPeer` decides, and says why
       checkServerIdentity: () => undefined,
     });
-    // Node.js and grpc-js would decode the certificate three more times, which takes longer than the handshake. Nobody
-    // reads the results: `checkPeer` has its own.
+    // Node.js and grpc-js would decode the certificate three more times, which takes longer than the handshake. The
+    // results are unused: `checkPeer` decodes the certificate itself.
     Object.assign(secured, { getPeerCertificate: () => ({}) });
     secured.once("secureConnect", () => resolve(secured));
-    secured.on("error", reject); // stays: a later error has no effect, because "close" follows
+    secured.on("error", reject); // never removed: a later error is harmless, because "close" follows
   });
 }
 
@@ -144,7 +144,7 @@ const isPlainText = (caught: unknown): boolean =>
   ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"].includes(String(codeOf(caught)));
 
 /**
- * True if the connection was closed during the handshake. A server in plain text does so, too, sometimes before its
- * first bytes arrive.
+ * True if the connection was closed during the handshake. A plain-text server may close it before its first bytes
+ * reach the client.
  */
 const isClosed = (caught: unknown): boolean => ["ECONNRESET", "EPIPE"].includes(String(codeOf(caught)));

@@ -4,7 +4,7 @@
  *
  *     connection --0x16--> TLS handshake --> checkPeer --accepted--> accept(socket, identity)
  *         |                     |                |__ refused, also by the filter --> Refusals
- *         |                     |__ with the server name for strangers --> UnauthenticatedServer
+ *         |                     |__ SNI is ENROLMENT_SERVER_NAME --> UnauthenticatedServer
  *         |__ other --> both: accept(socket, null); required: Refusals
  */
 import { createServer, type Server, type Socket } from "node:net";
@@ -29,7 +29,7 @@ const HANDSHAKE_MS = 10_000;
 /** Interval in ms in which the same problem of the same address is logged once. */
 const LOG_AGAIN_MS = 60_000;
 const LOGGED_MAX = 1_000;
-/** Time in ms that a refused connection has for its last answers, such as that to its own removal. */
+/** Time in ms that a newly refused connection stays open for pending answers, such as the one to its own removal. */
 const LAST_ANSWERS_MS = 1_000;
 
 export interface TlsListenerOptions extends TlsOptions {
@@ -37,7 +37,7 @@ export interface TlsListenerOptions extends TlsOptions {
   readonly log: Log;
   readonly unauthenticatedHandlers: readonly Handler[];
   readonly filter: CallerFilter | undefined;
-  /** Takes a connection; `identity` is null for plain text. */
+  /** Receives each accepted connection; `identity` is null for plain text. */
   readonly accept: (socket: Socket, identity: Identity | null) => void;
 }
 
@@ -47,7 +47,7 @@ export class TlsListener {
   readonly #tls: TlsServer;
   readonly #refusals = new Refusals();
   readonly #unauthenticated: UnauthenticatedServer;
-  /** Connections without a first byte. */
+  /** Connections that have not sent their first byte yet. */
   readonly #waiting = new Set<Socket>();
   /** Connections that the filter has admitted. */
   readonly #admitted = new Map<Socket, Identity>();
@@ -70,7 +70,7 @@ export class TlsListener {
     this.#tls.on("secureConnection", (socket) => this.#secured(socket));
     this.#tls.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
       const address = socket.remoteAddress ?? "";
-      socket.destroy(); // Node.js leaves it open after a time-out
+      socket.destroy(); // Node.js leaves the socket open after a handshake timeout
       if (error.code?.startsWith("ERR_SSL_") === true)
         this.#note(address, `no TLS connection: ${error.message.trim()}`);
     });
@@ -81,7 +81,7 @@ export class TlsListener {
     return listen(this.#server, address);
   }
 
-  /** Accepts no more connections. Those that were accepted go on. */
+  /** Stops accepting connections. Those already passed to `accept` stay open. */
   stop(): void {
     this.#server.close();
     this.#refusals.stop();
@@ -186,7 +186,7 @@ export class TlsListener {
   }
 }
 
-/** Sessions are not resumed: every connection shows a certificate that is valid now. */
+/** TLS session resumption is off, so every connection presents a certificate that is valid now. */
 const serverContext = ({ contextOptions }: Certificates) => ({
   ...contextOptions,
   secureOptions: constants.SSL_OP_NO_TICKET,

@@ -1,8 +1,8 @@
-/** Signs that the trust between this process and its site has changed, from any of its connections. */
+/** Process-wide events by which any connection reports that the site's CA, or its trust in this process, changed. */
 import { EventEmitter } from "node:events";
 
 export const trustEvents = new EventEmitter<{
-  /** A peer has a certificate of an unknown CA. Any stranger can cause this. */
+  /** A peer presented a certificate from an unknown CA. Any unauthenticated peer can cause this event. */
   unknown: [];
   /** A Manager has refused the certificate of this process. */
   refused: [];

@@ -1,7 +1,7 @@
 /**
- * Serves a few unary gRPC methods to callers without a certificate. It is a server of its own, so that such a
- * connection has no way to the other handlers, where a caller without an identity may do everything. Its connections
- * stay strangers (`connection-limit.ts`), and are short, with small requests at a limited rate.
+ * Serves a few unary gRPC methods to callers without a certificate. It is a separate HTTP/2 server, so that these
+ * callers cannot reach the other handlers, which allow everything to a caller without an identity. Its connections
+ * count as unauthenticated (`connection-limit.ts`), and are limited in lifetime, request size and request rate.
  */
 import { createServer, type Http2Session, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
@@ -14,15 +14,15 @@ import { statusOf } from "../grpc-status.js";
 /** TLS server name with which a caller asks for this server. */
 export const ENROLMENT_SERVER_NAME = "enrolment.ananta";
 
-/** Time in ms after which a connection takes no new calls. It is closed when the last one has had its time. */
+/** Time in ms after which a connection accepts no new calls. It is destroyed one call deadline later. */
 const OPEN_MS = 10_000;
 const REQUEST_BYTES_MAX = 4_096;
-/** Calls of one address. A server needs a few in its life; one that waits for an election makes ten in a second. */
+/** Rate limit per source address. A server rarely calls, but makes ten calls a second while it awaits an election. */
 const CALLS = { perSecond: 20, burst: 40 };
 const ADDRESSES_MAX = 4_096;
 /** Limits of a connection: calls at a time, and megabytes of HTTP/2's own state. */
 const LIMITS = { settings: { maxConcurrentStreams: 8 }, maxSessionMemory: 1 };
-/** Each message follows one byte "is compressed" and four bytes of length. */
+/** gRPC message prefix: a one-byte "compressed" flag and a four-byte length. */
 const PREFIX_BYTES = 5;
 const HEADERS = { ":status": 200, "content-type": "application/grpc+proto" };
 

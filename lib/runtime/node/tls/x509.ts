@@ -1,4 +1,4 @@
-/** The library for X.509, after the polyfill that it needs. The bundler keeps this order only within one module. */
+/** Re-exports the X.509 library after loading its polyfill. The bundler keeps import order only within one module. */
 import "reflect-metadata";
 
 export * from "@peculiar/x509";
