@@ -140,10 +140,8 @@ export class DipSelector {
   /** True if `member` is not the one that the hash selects, so that the flow may need an entry to reach it again. */
   #isDispatched(member: number, rule: number, slotHash: number): boolean {
     const { rules } = this.#tables;
-    const usual = rules.dispatches(rule)
-      ? rules.pool(rule).select(slotHash)
-      : this.#tables.memberByHash(rule, slotHash);
-    return member !== usual;
+    if (member !== this.#tables.memberByHash(rule, slotHash)) return true;
+    return rules.dispatches(rule) && member !== rules.pool(rule).select(slotHash);
   }
 
   /** True if a new flow to its slot's owner needs no entry in a flood (S3). Flows from VIPs need one for FastPath. */

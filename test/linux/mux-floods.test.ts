@@ -1,13 +1,15 @@
 /** A flood of new flows at a MUX costs no state, and no real client. */
 import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
+import { DISTRIBUTION_CLIENT } from "../../lib/dataplane/flow-hash.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { FLOOD_BACKLOG } from "../../mux/dataplane/kernel-tables.js";
+import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { floodWarnings } from "../../mux/readiness.js";
 import { dispatchItems, portReport } from "../mux/dataplane/dispatch-kit.js";
 import { equalMembers, POOL, poolItem, ruleItem, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
-import { tcp, udp } from "../packet/packet-kit.js";
+import { address, tcp, udp } from "../packet/packet-kit.js";
 import { KernelBench, XDP } from "./kernel-bench.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { overIpv6, VIP6 } from "./over-ipv6.js";
@@ -42,7 +44,8 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
   function begin(): void {
     bench = new KernelBench(undefined, MUX_LAYOUT);
     bench.change(...dispatchItems(DISPATCH).map(upsert), upsert(vipItem(3, OTHER_VIP)), upsert(ruleItem(3, 80)));
-    const sizes = { ...bench.program.sizes, synCache: bench.program.largest.synCache };
+    const { synCache, stickyBuckets } = bench.program.largest;
+    const sizes = { ...bench.program.sizes, synCache, stickyBuckets };
     bench.program.take(bench.program.resized(sizes));
     run = new ProgramRun(bench.program.object.program("take"));
     bench.elapse(100);
@@ -292,6 +295,29 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     flood();
     const pairs = numbers(200, 40_000).map((port) => handshake(port, 1));
     expect(pairs.filter(([ofSyn, ofAck]) => ofSyn !== ofAck || ofSyn === 4)).toEqual([]);
+  });
+
+  it.each([
+    ["the program", dipOf],
+    ["the pipeline", (packet: Uint8Array) => bench.send(packet)[0]?.[DIP_AT]],
+  ])("remembers in %s a connection that goes past its sticky client's avoided member", (_, send) => {
+    begin();
+    const rule = { ...ruleItem(1, 81), distribution: DISTRIBUTION_CLIENT } as MuxItem;
+    const pool = { ...poolItem(...equalMembers(1, 2, 3, 4)), dispatch: DISPATCH, affinitySeconds: 600 } as MuxItem;
+    bench.change(upsert(rule), upsert(pool));
+    const { sticky, hasher } = bench.mux.tables as MuxTables;
+    const toRule = (port: number, flags: string, sequence = 0) =>
+      tcp(`${CLIENT}:${port}`, `${VIP}:81`, flags, { sequence });
+    const owner = dipOf(toRule(39_999, "S"))!;
+    const avoided = (owner % 4) + 1;
+    const hash = hasher!.ipv4(address(CLIENT), address(VIP), 0, 0, DISTRIBUTION_CLIENT);
+    sticky.put({ poolId: POOL, dipId: avoided, clients: [{ hash, ageMs: 0, isUdp: false }] }, bench.nowMs);
+    bench.send(portReport(avoided, { port: 81, avoidMs: 5_000 }));
+    flood();
+    bench.elapse(100);
+    expect(send(toRule(39_998, "A")), "an unknown connection").toBe(avoided);
+    const dips = numbers(20, 40_000).flatMap((port) => [toRule(port, "S", 1), toRule(port, "A", 2)].map(send));
+    expect(new Set(dips)).toEqual(new Set([owner]));
   });
 
   it("remembers connections while their rule has just got another pool", () => {

@@ -61,11 +61,11 @@ struct record {
 #define COOKIE_INDEX 3 // this word has the cookie that identifies the DIP in the log, and the `lost_end` flags
 
 enum address_flag {
-  LOCATOR = 1, // tunnel address of a backend of this host: packets to it from the wire go to the agent
-  SERVER = 2,  // this server's own tunnel address: only encapsulated packets to it go to the agent
-  GATEWAY = 4, // address of this server that backends may reach
-  BACKEND = 8, // own address of a backend, which distinguishes it from others behind the same bridge
-  ROUTED = 16, // address of a backend that this server routes to, such as a pod (local.bpf.c)
+  LOCATOR = 1,           // tunnel address of a backend of this host: packets to it from the wire go to the agent
+  SERVER = 2,            // this server's own tunnel address: only encapsulated packets to it go to the agent
+  GATEWAY = 4,           // address of this server that backends may reach
+  BACKEND = 8,           // own address of a backend, which distinguishes it from others behind the same bridge
+  ROUTED = 16,           // address of a backend that this server routes to, such as a pod (local.bpf.c)
   NEIGHBOUR_SOURCE = 32, // source of health checks in a subnet of this server (agent/io/neighbour-sources.ts)
 
   SHARES_TUNNELS = 64, // with SERVER: other software's IP-in-IP tunnels may end at this address, too

@@ -101,10 +101,18 @@ static __always_inline struct decision bind(const struct flow *flow, __s32 open_
   return (struct decision){backend.dip, BEGINS, pick.tag, {pick.member, backend.generation}};
 }
 
+// True if the flow's client sticks to another member than `member`. The next segment would go to that other one.
+static __always_inline bool bypasses_sticky(const struct flow *flow, __s32 member) {
+  const struct pool *pool = pool_of(flow);
+  __s32 sticky = pool ? sticky_member(flow->slot_hash, pool->id) : ABSENT;
+  return sticky >= 0 && sticky != member;
+}
+
 // True if a flow needs state even in a flood (C6): it bypasses its slot's owner, or its next segments would be dropped
 // (IS_MOVED) or left to the previous process. A sample of datagrams gets state too, so that busy flows get an entry.
-static __always_inline bool needs_state(const struct flow *flow, __s32 tag) {
+static __always_inline bool needs_state(const struct flow *flow, __s32 tag, __s32 member) {
   if (rarely(tag > 0 && (tag & TAG_FIELD_BITS) != TO_OWNER)) return true;
+  if (rarely(has_flag(flow, STICKS)) && tag > 0 && bypasses_sticky(flow, member)) return true;
   if (rarely(has_flag(flow, IS_MOVED)) || rarely(shared.defers)) return true;
   return is_flood_sample(flow->queue) && !is_first(flow);
 }
@@ -140,7 +148,7 @@ static __always_inline struct decision choose_after(const struct former *former,
     if (decision.dip >= 0) return (struct decision){decision.dip, MOVES, decision.tag, decision.binding};
   }
   if (former->dip >= 0) decision.role = REOPENS;
-  if (is_in_flood && !needs_state(flow, decision.tag)) decision.role = FLOODS;
+  if (is_in_flood && !needs_state(flow, decision.tag, decision.binding.member)) decision.role = FLOODS;
   return or_refuse(flow, decision, is_alone);
 }
 
