@@ -10,13 +10,14 @@ import { isDeepStrictEqual } from "node:util";
 import { readLayouts } from "./bpf-layouts.mjs";
 
 const root = join(dirname(fileURLToPath(import.meta.url)), "..");
-/** Folders with programs. The last three have those of a benchmark, a lab and the virtual sites. */
+/** Folders with programs. Those in test/ belong to a benchmark, a lab, tests and the virtual sites. */
 export const BPF_FOLDERS = [
   "lib/linux/bpf",
   "mux/kernel/bpf",
   "agent/kernel/bpf",
   "test/bench/xdp",
   "test/lab/kernels",
+  "test/linux",
   "test/site/kernel",
 ];
 // libbpf ignores sections of this name.

@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 import { BPF_FOLDERS } from "./build-bpf.mjs";
 
 const VERSION = 14;
-const FOLDERS = [...BPF_FOLDERS, "test/linux", "test/bench/real/programs", "test/bench/backends", "test/bench/busy"];
+const FOLDERS = [...BPF_FOLDERS, "test/bench/real/programs", "test/bench/backends", "test/bench/busy"];
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const isCheck = process.argv.includes("--check");

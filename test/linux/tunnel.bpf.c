@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
 // A MUX for tests, at the egress of an interface: packets to a VIP of `backends` get an outer header from 10.9.0.1 or
-// fd00:9::1 to the address that stands there. Built by `npm run build:bpf -- ../../../test/linux/tunnel`.
+// fd00:9::1 to the address that stands there.
 #include "../../lib/linux/bpf/common.h"
 
 HASH_MAP(backends, struct address, struct address, 64);
