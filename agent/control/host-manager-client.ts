@@ -328,7 +328,8 @@ export class HostManagerClient {
         ranges: refused.length,
         index: welcome.index,
       });
-    const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfBackend(range))]; // (A2)
+    // (A2)
+    const ended = [...refused, ...[...this.#options.held.ranges()].filter((range) => !this.#isOfBackend(range))];
     const position = { clusterEpoch: welcome.identity?.clusterEpoch ?? 0, index: welcome.index as LogIndex };
     if (ended.length > 0) this.#inForce.refused(ended, position);
     this.#dipLists.welcomed(welcome.takesDipLists);

@@ -25,8 +25,8 @@ interface Row {
 
 const ONE = { ...KNOWN, bits: 0 };
 const ROWS: readonly Row[] = [
-  { title: "one known flow", key: "", traffic: ONE },
-  { title: "a million known flows", key: "MillionFlows", traffic: KNOWN },
+  { title: "one offloaded flow", key: "", traffic: ONE },
+  { title: "a million offloaded flows", key: "MillionFlows", traffic: KNOWN },
   { title: "SYN flood", key: "Syn", traffic: SYNS, flows: "flood" },
   { title: "datagram flood", key: "FirstDatagram", traffic: DATAGRAMS, flows: "flood" },
   { title: "ACK flood", key: "Ack", traffic: ACKS },

@@ -2,7 +2,7 @@
  * The site of `bench:real`: the lab's servers around one router. All ways to a container lead over the same number and
  * kind of cables, apart from the one to a MUX and back:
  *
- *     client --- router -+- (mux1) -+- host1 --- web1      known flows in the kernel
+ *     client --- router -+- (mux1) -+- host1 --- web1      offloaded flows in the kernel
  *                        |          |        `-- guarded   the same with security groups
  *                        |          `- host5               the server itself is the backend
  *                        +- (mux2) --- host2 --- web2      all packets through the pipelines

@@ -21,7 +21,7 @@ export interface Traffic {
 }
 
 export const KNOWN: Traffic = { network: 10, bits: 20, port: PORTS.web, flags: TCP_ACK };
-// These have so many sources that a young flow is displaced long before its source comes again.
+// These have so many sources that a pending flow is displaced long before its source comes again.
 export const SYNS: Traffic = { network: 11, bits: 24, port: PORTS.web, flags: TCP_SYN };
 export const DATAGRAMS: Traffic = { network: 12, bits: 24, port: PORTS.dns, flags: 0 };
 export const REPLIES: Traffic = { network: 13, bits: 24, port: PORTS.snat, flags: 0 };

@@ -124,7 +124,9 @@ export function minimalProgram(): BpfObject {
   return program;
 }
 
-/** Returns ns per packet of one known flow for each run. The programs take turns, so that a slow phase affects both. */
+/**
+ * Returns ns per packet of one offloaded flow for each run. The programs take turns, so that a slow phase affects both.
+ */
 export function measurePrograms(runs: number): {
   readonly mux: readonly number[];
   readonly minimal: readonly number[];

@@ -67,7 +67,7 @@ const datagram: Check = {
   },
 };
 
-/** Counts the packets that the agents have handled or read from the log. Those of known flows are neither. */
+/** Counts the packets that the agents have handled or read from the log. Those of offloaded flows are neither. */
 async function packetsSeenByAgents(): Promise<number> {
   const counts = hostsOf(BACKENDS).flatMap((host) =>
     ["processed", "tracked"].map((kind) => metric(`host${host}`, `ananta_agent_${kind}_packets_total`)),

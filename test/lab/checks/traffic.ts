@@ -60,7 +60,7 @@ const isNear = (value: number, wanted: number, part: number): boolean => Math.ab
 const packetsOfHost = (kind: "tracked" | "untracked"): Promise<number> =>
   metric(`host${CONTAINER.host}`, `ananta_agent_${kind}_packets_total`);
 
-/** Short connections pass the kernel's log. The long one becomes a known flow. */
+/** Short connections pass the kernel's log. The long one becomes an offloaded flow. */
 async function smallPackets(): Promise<string> {
   const before = await packetsOfHost("tracked");
   const { output, hosts, client, ofMember } = await during(

@@ -66,7 +66,7 @@ const agentSettings = (n: number, backends: readonly Backend[], fast = true, flo
   });
 
 interface AgentVariant {
-  /** The kernel forwards known flows. */
+  /** The kernel forwards offloaded flows. */
   readonly fast?: boolean;
   readonly flowRecords?: number | undefined;
 }
