@@ -54,7 +54,7 @@ import { SecondChance } from "./second-chance.js";
 import type { Circumstances } from "./snat/snat-policies.js";
 import { Outbound } from "./snat/outbound.js";
 import { StickyClients } from "./flows/sticky-clients.js";
-import { PinnedFlows } from "./flows/pinned-flows.js";
+import { PinnedFlowReporter } from "./flows/pinned-flows.js";
 import { Tracker } from "./tracker.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
 import { PacketSender } from "./packet-sender.js";
@@ -77,7 +77,7 @@ export class HostPipeline {
   readonly fastpath: HostFastpath;
   readonly fragments: HostFragments;
   readonly chance: SecondChance;
-  readonly pinned: PinnedFlows;
+  readonly pinned: PinnedFlowReporter;
   readonly claims: FirstClaims;
   readonly sticky: StickyClients;
   readonly orphaned: OrphanedFlows;
@@ -106,7 +106,7 @@ export class HostPipeline {
     this.chance = new SecondChance(parts, sender, life);
     const messages = new MuxMessages(parts, sender);
     this.orphaned = new OrphanedFlows(parts, messages, life);
-    this.pinned = new PinnedFlows(parts, this.chance, this.orphaned, messages);
+    this.pinned = new PinnedFlowReporter(parts, this.chance, this.orphaned, messages);
     this.claims = new FirstClaims(parts, { messages, pinned: this.pinned, life });
     const sticky = (this.sticky = new StickyClients(parts, messages, this.pinned));
     life.onPackets = (entry, nowMs) => sticky.follow(entry, nowMs);

@@ -35,7 +35,7 @@ import { INBOUND } from "./flows/nat-state.js";
 import { endIfOutdated, hasLostEndpoint, usesEntry } from "./flows/reused-entries.js";
 import { SegmentSummary } from "./flows/segment-summary.js";
 import type { StickyClients } from "./flows/sticky-clients.js";
-import type { PinnedFlows } from "./flows/pinned-flows.js";
+import type { PinnedFlowReporter } from "./flows/pinned-flows.js";
 import { isAborted, isReturned, restoreEstablished } from "./flows/tcp-track.js";
 import { FROM_FABRIC, FROM_BACKEND, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
@@ -54,7 +54,7 @@ export interface TrackerStages {
   readonly choice: DipChoice;
   readonly redispatch: Redispatch;
   readonly chance: SecondChance;
-  readonly pinned: PinnedFlows;
+  readonly pinned: PinnedFlowReporter;
   readonly sticky: StickyClients;
 }
 

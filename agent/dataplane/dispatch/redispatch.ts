@@ -29,7 +29,7 @@ import { ALL_CLOSED, LAST_TRY, readBackendTag, TAG_BITS, tagOf } from "../../../
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-state.js";
-import type { PinnedFlows } from "../flows/pinned-flows.js";
+import type { PinnedFlowReporter } from "../flows/pinned-flows.js";
 import { hasSeenBackend, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
@@ -53,7 +53,7 @@ const NEAR_BYTES = 65_535;
 
 interface RedispatchStages {
   readonly life: FlowLife;
-  readonly pinned: PinnedFlows;
+  readonly pinned: PinnedFlowReporter;
   readonly messages: MuxMessages;
 }
 

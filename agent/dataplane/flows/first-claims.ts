@@ -20,7 +20,7 @@ import { isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import { DONE, type Verdict } from "../verdict.js";
 import type { FlowLife } from "./flow-life.js";
 import { flowOfEntry } from "./flow-reports.js";
-import type { PinnedFlows } from "./pinned-flows.js";
+import type { PinnedFlowReporter } from "./pinned-flows.js";
 
 /** Interval in ms at which a claim is repeated, and the longest wait. A receipt usually takes about 1 ms. */
 const AGAIN_MS = 100;
@@ -41,7 +41,7 @@ interface Claim {
 
 export interface ClaimStages {
   readonly messages: MuxMessages;
-  readonly pinned: Pick<PinnedFlows, "claimed">;
+  readonly pinned: Pick<PinnedFlowReporter, "claimed">;
   readonly life: Pick<FlowLife, "end">;
 }
 

@@ -4,8 +4,8 @@
  *
  *     a datagram has neither entry nor endpoint    the backend has left the pool, and the flow has ended here
  *     the backend answers "port unreachable"       its service has stopped
- *     a former member fails its health checks      `PinnedFlows` scans its entries
- *     a member at a shared locator is down         `PinnedFlows` scans its entries
+ *     a former member fails its health checks      `PinnedFlowReporter` scans its entries
+ *     a member at a shared locator is down         `PinnedFlowReporter` scans its entries
  *
  * MUXes ignore reports for a member that accepts new flows. If a report is lost, the next datagram causes another.
  *

@@ -43,7 +43,7 @@ const HANDSHAKES_MAX = 256;
 const IN_HANDSHAKE = 1;
 const LISTED = 2;
 
-export class PinnedFlows {
+export class PinnedFlowReporter {
   /** Number of pinned flows that the last complete walk found. */
   count = 0;
   readonly #parts: HostParts;

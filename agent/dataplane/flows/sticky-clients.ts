@@ -24,7 +24,7 @@ import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { SlotHash } from "../tables/slot-hash.js";
 import { DONE, type Verdict } from "../verdict.js";
 import { HALF_OPEN, INBOUND } from "./nat-state.js";
-import type { PinnedFlows } from "./pinned-flows.js";
+import type { PinnedFlowReporter } from "./pinned-flows.js";
 import { hasBothFins, isEstablished, isForeign, isRemnant } from "./tcp-track.js";
 
 /** Maximum number of clients that a host remembers, about 15 MB. It reports further ones only when they connect. */
@@ -71,7 +71,7 @@ const nameOf = (poolId: number, dipId: number): string => `${poolId} ${dipId}`;
 export class StickyClients {
   readonly #parts: HostParts;
   readonly #messages: MuxMessages;
-  readonly #pinned: Pick<PinnedFlows, "adopted">;
+  readonly #pinned: Pick<PinnedFlowReporter, "adopted">;
   readonly #hash: SlotHash;
   readonly #quotas = new ClientQuotas(CLIENTS_MAX);
   /** 1 for an entry whose handshake is under way. */
@@ -87,7 +87,7 @@ export class StickyClients {
   /** State of the full report: its remaining steps, its next time, and the number of reports since a MUX started. */
   readonly #all = { steps: null as Iterator<readonly [Member, Used[]]> | null, dueMs: 0, count: 0, newcomers: 0 };
 
-  constructor(parts: HostParts, messages: MuxMessages, pinned: Pick<PinnedFlows, "adopted">) {
+  constructor(parts: HostParts, messages: MuxMessages, pinned: Pick<PinnedFlowReporter, "adopted">) {
     this.#parts = parts;
     this.#messages = messages;
     this.#pinned = pinned;

@@ -84,7 +84,8 @@ export const VARIANTS: readonly Variant[] = [
   withoutVip("haproxy", "HAProxy on the MUX's server", serverSide(muxCable(1)).ipv4, PLAIN),
 ];
 
-export const variantOf = (name: VariantName): Variant => VARIANTS.find((variant) => variant.name === name)!; // callers name one of these
+/** Callers name one of `VARIANTS`. */
+export const variantOf = (name: VariantName): Variant => VARIANTS.find((variant) => variant.name === name)!;
 
 /** Lets the router send a VIP's packets to one MUX only: BIRD's own routes have a higher metric. */
 export const routeVip = (address: string, mux: number): Promise<string> =>
