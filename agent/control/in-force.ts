@@ -4,6 +4,9 @@
  *     update or grant --> queue --> new ranges on disk, one fsync per batch --> tables --> acknowledged
  *                                                                                      `--> removed ranges: stopped
  *
+ * An *update* changes the host's projection. A *grant* is the answer to a request for ports. Requested ranges arrive in
+ * both, and the first to arrive puts them in force. A DIP's first ports arrive only in an update.
+ *
  * (F1) A range is used only once it is in the durable record (H1).
  * (F2) Updates are put in force in order of arrival. If one fails, those behind it in the queue are dropped.
  * (F3) A range that is being released is stopped in the data plane and is not in the record. An update that does not
@@ -103,6 +106,7 @@ export class InForce {
     this.#enqueue({ kind: "update", received });
   }
 
+  /** Queues the ranges of an answer. `index`: the log entry that has granted them. */
   granted(items: readonly HostRangeItem[], index: LogIndex): void {
     this.#enqueue({ kind: "granted", items, index });
   }

@@ -74,6 +74,7 @@ interface Awaited {
 }
 
 export class PortRequests {
+  /** Number of requests for ports that were granted. First ports come without a request, and do not count. */
   grants = 0;
   refusals = 0;
   readonly #options: PortRequestsOptions;
@@ -139,7 +140,7 @@ export class PortRequests {
     this.#windows.set(stream, new RequestWindows(initialWindow));
   }
 
-  /** Sets the sizes of the standing reserves. Two replicas may differ, so only the active one is used. */
+  /** Sets the reserve sizes. Two replicas may differ, so only the active one is used. */
   reservesReceived(reserves: readonly ananta.v1.PortReserve[], stream: Stream): void {
     if ((this.#options.streams.active ?? stream) === stream) this.#reserve.setStanding(reserves);
   }

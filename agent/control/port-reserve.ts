@@ -2,7 +2,7 @@
  * [pure] Decides when a host requests SNAT ports and when it releases some, so that new connections find a free port
  * and hosts do not hoard ports. For each DIP, protocol and group of VIPs (lib/core/destinations.ts):
  *
- *     need     = max(16, half of the standing reserve, ports for 4 s at the current rate,
+ *     need     = max(16, half of the reserve size, ports for 4 s at the current rate,
  *                    half of the ports in use but at most 128)
  *     request  when the busiest destination has fewer than `need` free ports, for as many as make it 2 x `need`
  *     release  ranges idle for 2 minutes, longest idle first, while 2 x `need` ports stay free
@@ -12,8 +12,8 @@
  *      at random, so that hosts that were refused together do not return together. Without a hint the pause doubles
  *      each time, half of it random. It ends early when its reason is over. Releases have a separate pause, and so
  *      have the requests of each group. A refused release has cost two durable writes, so its pauses always double.
- * (R3) Every DIP with an outbound VIP has a reserve before its first connection. The Managers set the size of a
- *      standing reserve, and grant it with the VIP (manager/state/snat/reserves.ts).
+ * (R3) Every DIP with an outbound VIP has a reserve before its first connection. The Managers set the *reserve size*
+ *      (manager/state/snat/reserves.ts), and grant the first ports with the VIP. Names call that size `standing`.
  * (R4) Ranges that the Managers recall are released once their flows are over, whatever the reserve, and before ports
  *      are requested.
  */
@@ -100,7 +100,7 @@ interface Pause {
 
 interface Account {
   open: boolean;
-  /** True until the DIP's standing reserve is known. It blocks releases: ranges may look idle after a clock jump. */
+  /** True until the DIP's reserve size is known. It blocks releases: ranges may look idle after a clock jump. */
   awaitsStanding: boolean;
   /** Number of pauses that have ended early since the last grant. */
   resumes: number;
@@ -122,7 +122,7 @@ export class PortReserve {
   readonly #policy: ReservePolicy;
   readonly #random: Random;
   readonly #accounts = new Map<string, Account>();
-  /** Standing reserves in ports, by DIP, protocol and group; null: none were received. */
+  /** Reserve sizes in ports, by DIP, protocol and group; null: none were received. */
   #standing: ReadonlyMap<string, ReadonlyMap<number, number>> | null = null;
 
   constructor(policy: ReservePolicy, random: Random) {
@@ -130,7 +130,7 @@ export class PortReserve {
     this.#random = random;
   }
 
-  /** Replaces the sizes of all standing reserves. */
+  /** Replaces all reserve sizes. */
   setStanding(reserves: readonly StandingReserve[]): void {
     const standing = new Map<string, Map<number, number>>();
     for (const { dipId, protocol, ports, groupId = 0 } of reserves) {

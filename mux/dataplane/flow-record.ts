@@ -28,7 +28,10 @@ export const SEEN_BY_KERNEL = ENTRY.seen;
 export const MEMBER_BITS = 0x3f_ffff;
 export const CLASS_SHIFT = 22;
 export const CLASS_BITS = 0x3f;
-/** Replaces the member in a `struct binding` of inbound NAT. The generation field then holds the id of the DIP. */
+/**
+ * Replaces the member in a `struct binding` of inbound NAT. The generation field then holds the id of the DIP. It is
+ * unrelated to the flows that hosts report (`pinned-flows.ts`).
+ */
 export const PINNED = 1 << 29;
 
 // Marks of a TCP flow, see `handshakes.ts`.

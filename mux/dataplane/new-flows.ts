@@ -3,12 +3,12 @@
  * They get the same entries in the flow table as if their packets had passed the pipeline.
  *
  *     first segment, FIN, RST   -> record BEGUN       -> untrusted entry, or the mark `CLOSED`
- *     second packet             -> record CONFIRMED   -> trusted entry, handed over to the program
+ *     second packet             -> record CONFIRMED   -> trusted entry, offloaded to the program
  *     first datagram            -> no record          -> adopted if the pipeline looks for its flow
  *
  * Read the records before packets are processed and before the tables change. At a high rate of SYNs most BEGUN records
  * are lost. CONFIRMED records have their own ring, and suffice: the program repeats them every second until the flow is
- * handed over. SYNs fill at most half of the untrusted quota, which leaves room for confirmed flows.
+ * offloaded. SYNs fill at most half of the untrusted quota, which leaves room for confirmed flows.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";

@@ -251,7 +251,7 @@ export class MuxPipeline {
     return DROP.no_rule;
   }
 
-  /** Lets the kernel forward the next packets of the flow in `#header`, unless the flow may still go elsewhere. */
+  /** Offloads the flow in `#header` to the eBPF program, unless the flow may still go elsewhere. */
   #handOver(now: number): void {
     const { protocol, tcpFlags } = this.#header;
     const { entry, rule } = this.#selector;

@@ -1,7 +1,8 @@
 /**
  * Grants a DIP its reserve of ports (snat/reserves.ts) in the entry that lets it use a VIP: the one that registers its
  * host, adds it to a pool, or activates the VIP. The host thus receives the VIP and its ports in one update, after
- * every MUX has the ports. Where nothing can be granted, the host requests ports as it does later on.
+ * every MUX has the ports. There is no request and no answer, so the ports arrive only in the host's projection. Where
+ * nothing can be granted, the host requests ports as it does later on.
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { groupsOf } from "../../../lib/core/destinations.js";

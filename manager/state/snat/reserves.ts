@@ -1,6 +1,7 @@
 /**
  * Port reserves: ports that a DIP owns before it needs them, so that its connections do not wait for the Managers.
- * Its Host Agent keeps between half of the reserve and all of it free (agent/control/port-reserve.ts).
+ * This file computes the *reserve size*. The Host Agent keeps between half of it and all of it free, and more for a
+ * busy DIP (agent/control/port-reserve.ts).
  *
  * A DIP has a reserve for each group of its VIPs. It is the largest power of two of ranges within all of these bounds:
  *
