@@ -121,7 +121,7 @@ const shell: Shell = {
   edit: async (name, text) => (await import("./terminal/editor.js")).runEditor(process.env, name, text),
   confirm:
     isatty(0) && isatty(1) && isatty(2)
-      ? async (question) => (await import("./terminal/confirm.js")).confirm(question)
+      ? async (question) => (await import("./terminal/confirm.js")).confirm(question, () => interrupt.abort())
       : undefined,
   interrupted: interrupt.signal,
   version: ownPackage().version,

@@ -23,6 +23,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { statusOf } from "../../lib/client/message-parts.js";
 import type { ExitCode } from "../terminal/exit-codes.js";
+import { isInterrupted } from "../terminal/interruption.js";
 import { ChangeOutput, outputOption } from "./change-output.js";
 import { printWarnings, reportNotInForce, shortName, waitInForce } from "./changing.js";
 import { fieldLine, fieldLines } from "./field-lines.js";
@@ -99,6 +100,7 @@ export async function update(context: Context, command: Command, plan: Plan): Pr
     const objects = [...tried.values()].map(({ base, wanted }) =>
       wireApplyObject({ ...wanted, expectedGeneration: base?.expectedGeneration ?? null }),
     );
+    if (isInterrupted(context.shell.interrupted)) throw new AnantaError("CANCELLED", "interrupted before the change");
     try {
       const request = { objects, create: true, dryRun: isDryRun, featureLevel: FEATURE_LEVEL_MAX };
       const { response } = await client.change(operator.apply, request);

@@ -26,7 +26,7 @@ export interface Shell {
   readonly files: Files;
   /** Opens the text in the user's editor, as a file of this name. Resolves when the editor has ended. */
   edit(name: string, text: string): Promise<Draft>;
-  /** Asks a yes/no question. Absent if the session is not interactive. */
+  /** Asks a yes/no question. Ctrl-C and Ctrl-D abort `interrupted`. Absent if the session is not interactive. */
   readonly confirm?: ((question: string) => Promise<boolean>) | undefined;
   /** Aborted by Ctrl-C, or with the reason `OUTPUT_LOST`. */
   readonly interrupted: AbortSignal;

@@ -59,6 +59,14 @@ test("expose asks a user at a terminal once, and takes a no", async () => {
   expect(asked).toEqual([1, 2].map(() => `${A}, ${B}: without an agent, a backend ${PRICE}. Go on with --agentless?`));
 });
 
+test("expose changes nothing after Ctrl-C at its question", async () => {
+  const { site, run, ok } = await begin();
+  const confirm = () =>
+    new Promise<boolean>((resolve) => site.world.env("desk").clock.setTimer(500, () => resolve(false)));
+  const { err } = await run(EXPOSE, { confirm, interruptAfterMs: 400 });
+  expect([err, await ok("get vips -o name")]).toEqual(["error: interrupted before the change (CANCELLED)\n", ""]);
+});
+
 test("a UDP service gets a health check that needs an answer, or a warning", async () => {
   const { site, run, ok } = await begin();
   site
