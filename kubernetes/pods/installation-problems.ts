@@ -87,6 +87,15 @@ async function podProblems(namespace: Namespace): Promise<readonly string[]> {
   return [...new Set([...named, ...unplaced])].sort();
 }
 
+/** The words for one cause vary, as between attempts to pull an image. Told words stay until others have lasted. */
+function lastingOf(found: readonly string[], before: readonly string[], told: readonly string[]): readonly string[] {
+  const lasting = found.flatMap((text) => {
+    const isAlike = (other: string): boolean => other.split(":")[0] === text.split(":")[0];
+    return before.includes(text) ? text : (told.find(isAlike) ?? before.find(isAlike) ?? []);
+  });
+  return [...new Set(lasting)];
+}
+
 /** Calls `changed` with problems that two looks in a row have found, until the signal ends it. */
 export async function followInstallation(
   env: ControllerEnv,
@@ -100,7 +109,7 @@ export async function followInstallation(
     try {
       const [found, state] = await Promise.all([podProblems(namespace), namespace.get("configmaps", STATE_MAP)]);
       const { [ADDRESSES_PROBLEM]: addresses = null, [MANAGERS_PROBLEM]: managers } = state?.data ?? {};
-      const lasting = found.filter((text) => before.includes(text));
+      const lasting = lastingOf(found, before, told?.pods ?? []);
       const problems = { pods: [...lasting.slice(0, PROBLEMS_MAX), ...(managers ? [managers] : [])], addresses };
       [isNew, before] = [found.length > 0, found];
       if (!isEqual(problems, told)) await changed(problems);

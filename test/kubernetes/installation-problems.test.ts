@@ -55,6 +55,27 @@ test.each([
   expect(messageOf("web")).toMatch(/through the nodes$/);
 });
 
+test("a problem stays while its cause is worded differently, and the new words follow", async () => {
+  await start();
+  const { uid } = scene.api.create(pathOf("pods"), { metadata: { name: "one", labels: labelsOf("mux") } }).metadata;
+  const fail = (message: string, lastTimestamp: string) =>
+    scene.api.create(pathOf("events"), {
+      metadata: {},
+      involvedObject: { uid },
+      reason: "Failed",
+      message,
+      lastTimestamp,
+    });
+  fail("Error: ErrImagePull", "1");
+  await scene.site.advance(LOOKS_MS);
+  fail("Error: ImagePullBackOff", "2");
+  for (let waitedMs = 0; waitedMs < LOOKS_MS; waitedMs += 500) {
+    await scene.site.advance(500);
+    expect(messageOf("web")).toContain("cannot start");
+  }
+  expect(messageOf("web")).toMatch(/nodes; a pod of ananta-mux cannot start: Error: ImagePullBackOff$/);
+});
+
 test("a DaemonSet that fits no node is named", async () => {
   await start();
   const metadata = { name: "one", labels: labelsOf("mux") };
