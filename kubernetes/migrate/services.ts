@@ -89,7 +89,7 @@ function outcomesIn(family: AddressFamily, all: readonly Service[], pools: Addre
     if (address && holder === undefined) holders.set(address, [...served.keys()][0] ?? "");
     for (const { key } of services) {
       const own = served.has(key) && taken === null ? address : null;
-      outcomes.set(key, { family, address: own, isTaken: false, problem: problems.get(key) ?? taken });
+      outcomes.set(key, { family, address: own, use: "served", problem: problems.get(key) ?? taken });
     }
   }
   return outcomes;

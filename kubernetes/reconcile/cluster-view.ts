@@ -3,9 +3,11 @@ import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { KubernetesApi } from "../api/api.js";
 import { Reflector, runAll } from "../api/reflector.js";
+import { FAMILIES } from "../egress/policy.js";
 import type { ControllerEnv } from "../pause.js";
 import type { Cluster } from "../translate/backends.js";
 import { groupOf, type Owner, shortGroupOf } from "../translate/owner.js";
+import { formerAddress } from "../translate/placement.js";
 import { gateType, type Pod, selects } from "../translate/pod.js";
 import type { Endpoint, Node, RawNode, RawService, RawSlice, Service, Slice } from "../translate/resources.js";
 import { isServed, readNode, readService, readSlice, SERVICE_NAME } from "../translate/resources.js";
@@ -46,6 +48,7 @@ export class ClusterView implements Cluster {
   readonly #servicesByGroup = new MultiIndex<Service>();
   readonly #servicesByShortGroup = new MultiIndex<Service>();
   readonly #servicesBySharingKey = new MultiIndex<Service>();
+  readonly #servicesByAddress = { ipv4: new MultiIndex<Service>(), ipv6: new MultiIndex<Service>() };
   /** By namespace and the first label of the selector. */
   readonly #servicesByLabel = new MultiIndex<Service>();
   readonly #slicesByService = new MultiIndex<Slice>();
@@ -75,6 +78,11 @@ export class ClusterView implements Cluster {
           ifSharing(after),
           (service) => keyOfSharing(service) ?? "",
         );
+        for (const family of FAMILIES) {
+          const addressOf = (service: Service): string => formerAddress(service, family) ?? "";
+          const ifAny = (service: Service | null) => (service && addressOf(service) ? service : null);
+          this.#servicesByAddress[family].replace(ifAny(before), ifAny(after), addressOf);
+        }
         // A pass takes all groups of a key together, so one of the former peers is enough.
         const [peer] = before === null || cause === "status" ? [] : this.peersOf(before);
         if (peer !== undefined) changed(groupOf(owner, peer));
@@ -157,11 +165,20 @@ export class ClusterView implements Cluster {
     return key === null ? [] : this.#servicesBySharingKey.get(key);
   }
 
-  /** Adds the groups that may share an address with one of these. */
+  /** Adds the groups that may share an address with one of these, by their keys or their statuses. */
   withPeers(groups: readonly string[]): readonly string[] {
-    const byKey = new Map(groups.flatMap((group) => this.servicesOf(group)).map((one) => [keyOfSharing(one), one]));
-    const peers = [...byKey.values()].flatMap((service) => this.peersOf(service));
-    return [...new Set([...groups, ...peers.map((service) => groupOf(this.#options.owner, service))])];
+    const all = new Set(groups);
+    const seen = new Set<readonly Service[]>();
+    for (const group of all) {
+      for (const service of this.servicesOf(group)) {
+        const holders = FAMILIES.map((one) => this.#servicesByAddress[one].get(formerAddress(service, one) ?? ""));
+        for (const peers of [this.peersOf(service), ...holders].filter((list) => list.length > 1 && !seen.has(list))) {
+          seen.add(peers);
+          for (const peer of peers) all.add(groupOf(this.#options.owner, peer));
+        }
+      }
+    }
+    return [...all];
   }
 
   /** Services that the controller serves, and whose selector the pod matches. */

@@ -3,21 +3,32 @@
  * that fails, it is planned as if it had not asked, and so keeps its address and ports (P2 in `translate/placement`).
  */
 import type { AddressFamily } from "../../lib/core/address.js";
+import { groupBy } from "../../lib/core/group-by.js";
 import { type Frontend, type FrontendInput, translate } from "../translate/frontend.js";
 import { groupOf } from "../translate/owner.js";
-import { formerAddress, fulfils, hasAddress, notServed, type Problem, requestOf } from "../translate/placement.js";
+import {
+  formerAddress,
+  fulfils,
+  hasAddress,
+  isTakenIn,
+  notServed,
+  type Problem,
+  requestOf,
+} from "../translate/placement.js";
 import type { Service } from "../translate/resources.js";
 import { joinGroups, keyOfSharing, type Sharers, sharingProblem } from "../translate/sharing.js";
 import type { Outcome } from "../translate/status.js";
 import { type Allocation, type Allocations, type Claim, problemOf, restoreFormer, tryAttempts } from "./allocation.js";
 import type { ClusterView } from "./cluster-view.js";
+import { isOfFamily, sharedVipsOf } from "./shared-vips.js";
 import type { SiteView, StoredVip } from "./site-view.js";
 
 /** One address of some groups, and the objects for it. */
 export interface PlannedFrontend extends Frontend {
   readonly family: AddressFamily;
   readonly groups: readonly string[];
-  readonly services: readonly Service[];
+  /** Its Services that ask to leave or join a shared address. */
+  readonly movers: readonly Service[];
   readonly stored: Claim["stored"];
 }
 
@@ -43,39 +54,51 @@ export async function planFrontends(planning: Planning, family: AddressFamily): 
 
 function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying): readonly PlannedFrontend[] {
   const { site, pools } = planning;
+  const stays = ({ key }: Service): boolean => staying.has(key);
   const single = [...planning.groups].map(([name, services]) => ({
     name,
     services: services
       .filter(({ families }) => families.includes(family))
-      .map((service) => (staying.has(service.key) ? { ...service, addresses: [], addressPool: null } : service)),
+      .map((service) => (stays(service) ? withoutRequest(service) : service)),
     address: vipsOf(site, [name], family)[0]?.address,
   }));
   const joined = joinGroups(single, family, pools);
-  const newOwners = newOwnersOf(joined, site);
-  return joined.map((sharers): PlannedFrontend => {
-    const { groups, services, address } = sharers;
-    const stored = () => {
-      const inherited = newOwners.get(address ?? "") === sharers ? site.vipAt(address ?? "") : undefined;
-      const own = vipsOf(site, groups, family).filter((vip) => !newOwners.has(vip.address));
-      return inherited === undefined ? own : [inherited, ...own];
-    };
+  const sharedVips = sharedVipsOf(planning, joined, family);
+  const settled = new Set(sharedVips.map(({ vip }) => vip.name));
+  const kept = groupBy(sharedVips, ({ keeper }) => keeper);
+  const keeperOf = new Map(sharedVips.flatMap(({ keeper, leavers }) => leavers.map((one) => [one, keeper] as const)));
+  // Those that are served and cannot leave are guests of the keeper.
+  const hostOf = ({ services }: Sharers) =>
+    services.filter((one) => stays(one) && !isTakenIn(one, family)).flatMap((one) => keeperOf.get(one) ?? [])[0];
+  const byHost = groupBy(joined, (sharers) => (kept.has(sharers) ? sharers : (hostOf(sharers) ?? sharers)));
+  return [...byHost].map(([host, all]): PlannedFrontend => {
+    const groups = all.flatMap((sharers) => sharers.groups);
+    const guests = all.flatMap((sharers) => (sharers === host ? [] : sharers.services.map(withoutRequest)));
+    const stored = () => [
+      ...(kept.get(host) ?? []).flatMap(({ vip }) => (site.hasVip(vip.name) && site.vipAt(vip.address)) || []),
+      ...vipsOf(site, groups, family).filter(({ name }) => !settled.has(name)),
+    ];
     // The former Vip of a Service that joins must not let it displace those that have the address.
-    const shared = stored().filter((vip) => vip.address === address);
-    const frontend = translate({ ...planning, family, services, stored: shared.length > 0 ? shared : stored() });
+    const shared = stored().filter((vip) => vip.address === host.address);
+    const leavers = host.services.filter((service) => keeperOf.has(service) && !stays(service));
+    const placed = host.services.map((service) => (leavers.includes(service) ? { ...service, ingress: [] } : service));
+    const input = { family, services: [...placed, ...guests], guests, stored: shared.length > 0 ? shared : stored() };
+    const frontend = translate({ ...planning, ...input });
     const problems = new Map([...staying, ...frontend.problems]);
-    return { ...frontend, problems, family, groups, services, stored };
+    const movers = host.services.filter((service) => leavers.includes(service) || isMoving(planning, service, family));
+    return { ...frontend, problems, family, groups, movers, stored };
   });
 }
 
+const withoutRequest = (service: Service): Service => ({ ...service, addresses: [], addressPool: null });
+
 /** Gives the Services that move their new places, and takes nothing from the present ones. */
 async function tryMoves(planning: Planning, frontends: readonly PlannedFrontend[]): Promise<Staying> {
-  const moves = frontends.flatMap((frontend) => {
-    const services = frontend.services.filter((service) => isMoving(planning, service, frontend.family));
-    if (services.length === 0) return [];
-    return { ...frontend, services, attempts: frontend.attempts.filter(({ rank }) => rank !== "fallback") };
-  });
-  const impossible = moves.flatMap(({ services, problems }) =>
-    [...problems].filter(([key]) => services.some((service) => service.key === key)),
+  const moves = frontends
+    .filter(({ movers }) => movers.length > 0)
+    .map((frontend) => ({ ...frontend, attempts: frontend.attempts.filter(({ rank }) => rank !== "fallback") }));
+  const impossible = moves.flatMap(({ movers, problems }) =>
+    [...problems].filter(([key]) => movers.some((service) => service.key === key)),
   );
   if (moves.length === 0 || impossible.length > 0) return new Map(impossible);
   await restoreFormer(planning.site, [...planning.otherClaims, ...frontends]);
@@ -85,7 +108,7 @@ async function tryMoves(planning: Planning, frontends: readonly PlannedFrontend[
 
 function refusalsOf(planning: Planning, move: PlannedFrontend, allocationOf: Allocations): [string, Problem][] {
   const allocation = allocationOf(move);
-  return (allocation.accepted === null ? move.services : []).flatMap((service) => {
+  return (allocation.accepted === null ? move.movers : []).flatMap((service) => {
     const problem = move.served.has(service.key) && refusalOf(planning, move, allocation, service);
     return problem ? [[service.key, problem]] : [];
   });
@@ -112,20 +135,7 @@ function isMoving(planning: Planning, service: Service, family: AddressFamily): 
 }
 
 const vipsOf = (site: SiteView, groups: readonly string[], family: AddressFamily): readonly StoredVip[] =>
-  groups.flatMap((group) => site.vipsOf(group)).filter(({ address }) => address.includes(":") === (family === "ipv6"));
-
-/** A shared Vip has the label of one group. When that one leaves, the others keep the Vip. Returns them by address. */
-function newOwnersOf(joined: readonly Sharers[], site: SiteView): ReadonlyMap<string, Sharers> {
-  const byGroup = new Map(joined.flatMap((sharers) => sharers.groups.map((group) => [group, sharers] as const)));
-  return new Map(
-    joined.flatMap((sharers) => {
-      const vip = site.vipAt(sharers.address ?? "");
-      const holder = vip && byGroup.get(vip.group);
-      if (vip === undefined || holder === undefined || holder.address === vip.address) return [];
-      return sharers.services.some((service) => hasAddress(service, vip.address)) ? [[vip.address, sharers]] : [];
-    }),
-  );
-}
+  groups.flatMap((group) => site.vipsOf(group)).filter((vip) => isOfFamily(vip, family));
 
 export function outcomeOf(
   planning: Planning,
@@ -143,7 +153,8 @@ export function outcomeOf(
   const own = problems.get(service.key) ?? null;
   const ofSite = isServed ? (refusalOf(planning, frontend, allocation, service) ?? problemOf(allocation, vip)) : null;
   const former = vip === undefined ? formerAddress(service, family) : undefined;
-  if (former === undefined) return { family, address: vip?.address ?? null, isTaken: false, problem: own ?? ofSite };
+  if (former === undefined) return { family, address: vip?.address ?? null, use: "served", problem: own ?? ofSite };
   const problem = own ?? (ofSite && notServed(service, former, ofSite));
-  return { family, address: former, isTaken: planning.site.vipAt(former) !== undefined, problem };
+  const isTaken = planning.site.vipAt(former) !== undefined || isTakenIn(service, family);
+  return { family, address: former, use: isTaken ? "taken" : "unused", problem };
 }

@@ -18,7 +18,7 @@ export interface PassResult {
   readonly groups: ReadonlyMap<string, GroupResult>;
 }
 
-/** `groups` must have all groups of a sharing key, or none. */
+/** `groups` must have all groups of a sharing key or an address, or none. */
 export async function reconcile(
   input: PassInput,
   groups: readonly string[],

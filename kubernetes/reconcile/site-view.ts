@@ -14,13 +14,14 @@ import {
   type ObjectClient,
   type ObjectName,
   operator,
+  RuleProtocol,
 } from "../../lib/client/index.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { type AddressPools, readAddressPools } from "../translate/address-pools.js";
 import type { Attempt } from "../translate/frontend.js";
-import { groupIn, NAMESPACE_LABEL, type Owner, ownerSelector, owns } from "../translate/owner.js";
+import { groupIn, NAMESPACE_LABEL, type Owner, ownerSelector, owns, SHARING_LABEL } from "../translate/owner.js";
 import type { Place, Problem } from "../translate/placement.js";
 import { sendInBatches } from "./batches.js";
 import { MultiIndex } from "./multi-index.js";
@@ -45,6 +46,10 @@ export interface StoredVip extends Place {
   readonly group: string;
   /** Null for that of an EgressAddress. */
   readonly namespace: string | null;
+  /** See `SHARING_LABEL`. */
+  readonly sharingId: string | null;
+  /** As in "TCP 80". */
+  readonly ports: readonly string[];
   /** True if all live MUXes use it. */
   readonly isInForce: boolean;
   /** Null: its network is in order, as far as is known. */
@@ -335,6 +340,10 @@ export class SiteView {
         ...place,
         group: groupIn(this.#owner, object) ?? "",
         namespace: metadata?.labels?.[NAMESPACE_LABEL] ?? null,
+        sharingId: metadata?.labels?.[SHARING_LABEL] ?? null,
+        ports: (spec.rules ?? []).map(
+          ({ protocol, port }) => `${protocol === RuleProtocol.RULE_PROTOCOL_UDP ? "UDP" : "TCP"} ${port ?? 0}`,
+        ),
         ...state,
         uses,
       },

@@ -8,7 +8,7 @@
 import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
-import { groupLabels, metadataOf, nameOf, NAMESPACE_LABEL, type Owner, titleOf } from "./owner.js";
+import { groupLabels, metadataOf, nameOf, NAMESPACE_LABEL, type Owner, SHARING_LABEL, titleOf } from "./owner.js";
 import {
   type Addresses,
   type Candidate,
@@ -22,6 +22,7 @@ import {
   requestOf,
 } from "./placement.js";
 import type { Service, ServicePort } from "./resources.js";
+import { sharingIdOf } from "./sharing.js";
 import { peersOf, securityRules } from "./source-ranges.js";
 
 /** Destination of one port of a Service. */
@@ -47,6 +48,8 @@ export interface FrontendInput extends Omit<Addresses, "nameFor"> {
   readonly family: AddressFamily;
   /** Services of this family that are to have one address. */
   readonly services: readonly Service[];
+  /** Those of them that wait for another address. The Vip gets no name or label from them. */
+  readonly guests?: readonly Service[];
   readonly backends: Backends;
   /** True if the owner has a Vip of this name. */
   readonly hasVip: (name: string) => boolean;
@@ -84,7 +87,7 @@ export function translate(input: FrontendInput): Frontend {
   const problems = new Map<string, Problem>();
   const served = new Map<string, readonly string[]>();
   const services = inOrder(input);
-  const [first] = services;
+  const first = services.find((service) => input.guests?.includes(service) !== true);
   if (first === undefined) return { attempts: [], served, problems };
   const addresses: Addresses = {
     ...input,
@@ -198,13 +201,17 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
     ...(backendPort === null ? { floatingIp: true } : { backendPort }),
   }));
   const { name, address, addressPool } = vip;
+  const sharingId = sharingIdOf(owner, any);
   const keys = listeners.map(({ service }) => service.key);
   const { pools = [], outbound = null } = input.outboundOf(keys, family) ?? {};
   return [
     ...new Set([...byPort.map(({ pool }) => pool), ...pools]),
     ...(guards === null ? [] : [{ metadata: metadataOf(owner, name, labels), securityGroup: { rules: guards } }]),
     {
-      metadata: metadataOf(owner, name, groupLabels(owner, any)),
+      metadata: metadataOf(owner, name, {
+        ...groupLabels(owner, any),
+        ...(sharingId && { [SHARING_LABEL]: sharingId }),
+      }),
       vip: {
         address,
         addressPool,

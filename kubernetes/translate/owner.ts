@@ -32,6 +32,8 @@ const GROUP_ID_LABEL = "ananta/group-id";
 /** The same as a short name, by which a controller of an earlier release finds its objects. */
 export const GROUP_LABEL = "ananta/group";
 export const NAMESPACE_LABEL = "ananta/namespace";
+/** Label of a Vip with a hash of its Services' sharing key. It tells which of them has changed its key. */
+export const SHARING_LABEL = "ananta/sharing-id";
 /** Label of a pool with a short name: the name for which it stands. */
 export const FULL_NAME_LABEL = "ananta/full-name";
 

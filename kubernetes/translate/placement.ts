@@ -11,7 +11,8 @@
  *      administrator's, and may name any pool.
  * (P5) If no address is free, a Service gets one that rests after a Service of its own namespace.
  * (P6) A Service gets another address than that in its status only if it asks for one. While its address cannot be
- *      served, it is not ready, and the address stays in its status.
+ *      served, it is not ready, and the address stays in its status, without ports. A Service that drops or changes
+ *      the key by which it shares an address asks for another one (`reconcile/shared-vips`).
  */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
 import { type AddressPools, admits, automaticPools, poolOf } from "./address-pools.js";
@@ -58,7 +59,7 @@ export interface Addresses {
 export interface Candidate extends Place {
   /** A "spare" fulfils the request, but its refusal is not worth telling (P5). A "fallback" does not fulfil it (P2). */
   readonly rank: "wanted" | "spare" | "fallback";
-  /** True for the address in the status, while it has no Vip (P3). */
+  /** True for the address in the status, while it has no Vip (P3), unless it was another Service's. */
   readonly isFormer: boolean;
 }
 
@@ -96,7 +97,8 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
   const stored = present === undefined ? addresses.stored : [present, ...addresses.stored];
   const request = requestOf(service, family);
   const own = stored.length > 0 ? stored : formerPlaces(service, family, addresses);
-  const ranked = (vip: Place, rank: Candidate["rank"]): Candidate => ({ ...vip, rank, isFormer: stored.length === 0 });
+  const isFormer = stored.length === 0 && !isTakenIn(service, family);
+  const ranked = (vip: Place, rank: Candidate["rank"]): Candidate => ({ ...vip, rank, isFormer });
   const fallbacks = own.slice(0, 1).map((vip) => ranked(vip, "fallback"));
   if ("reason" in request) return { candidates: fallbacks, problem: request };
   const kept = own.find((vip) => fulfils(vip, request, addresses));
@@ -127,6 +129,17 @@ export function notServed(service: Requester, address: string, { reason, message
 /** The address of this family in the status. */
 export const formerAddress = ({ ingress }: Pick<Requester, "ingress">, family: AddressFamily): string | undefined =>
   ingress.flatMap(({ ip = "" }) => parseIpAddress(ip) ?? []).find((ip) => familyOf(ip) === family);
+
+const entryOf = ({ ingress }: Requester, family: AddressFamily) =>
+  ingress.find(({ ip }) => ip?.includes(":") === (family === "ipv6"));
+
+/** The ports that the status calls served, as in "TCP 80". */
+export const servedPorts = (service: Requester, family: AddressFamily): readonly string[] =>
+  (entryOf(service, family)?.ports ?? []).map(({ protocol, port }) => `${protocol} ${port}`);
+
+/** True if the status says that its address is another Service's. */
+export const isTakenIn = (service: Requester, family: AddressFamily): boolean =>
+  entryOf(service, family)?.ipMode === "Proxy" && servedPorts(service, family).length === 0;
 
 function formerPlaces(service: Requester, family: AddressFamily, addresses: Addresses): readonly Place[] {
   const address = formerAddress(service, family);

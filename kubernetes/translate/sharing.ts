@@ -5,6 +5,7 @@
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { type AddressPools, admits, poolOf } from "./address-pools.js";
+import { nameOf, type Owner } from "./owner.js";
 import { formerAddress, hasAddress, type Problem, requestOf } from "./placement.js";
 import type { Service } from "./resources.js";
 
@@ -25,6 +26,12 @@ export interface Group {
 }
 
 export const keyOfSharing = (service: Service): string | null => service.sharingKey ?? service.optionalSharingKey;
+
+/** The sharing key as the value of a label. */
+export function sharingIdOf(owner: Owner, service: Service): string | null {
+  const key = keyOfSharing(service);
+  return key === null ? null : nameOf(owner, "key", key);
+}
 
 /** Each group is in one item of the result. */
 export function joinGroups(groups: readonly Group[], family: AddressFamily, pools: AddressPools): readonly Sharers[] {

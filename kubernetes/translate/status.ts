@@ -20,8 +20,8 @@ export interface Outcome {
   readonly family: AddressFamily;
   /** The address for its status, also one that cannot be served (P6 in `placement.ts`). Null: it has none. */
   readonly address: string | null;
-  /** True if a Vip has that address, and none of this Service's ports. */
-  readonly isTaken: boolean;
+  /** Only "served" has the Service's ports in a Vip, and in the status. "taken": the address is another one's. */
+  readonly use: "served" | "taken" | "unused";
   readonly problem: Problem | null;
 }
 
@@ -81,8 +81,8 @@ export function reportOf(
   const lack = missing ? `; no ${missing.family === "ipv4" ? "IPv4" : "IPv6"} address is available to it` : "";
   const message = `all MUXes send ${addresses.join(" and ")} ${way}${because}${lack}`;
   // With Proxy, kube-proxy does not lead the ports of another Service's address to this one.
-  const entries = outcomes.flatMap(({ address: ip, isTaken }): Ingress | [] =>
-    ip === null ? [] : isTaken ? { ip, ipMode: "Proxy" } : { ip, ipMode, ports },
+  const entries = outcomes.flatMap(({ address: ip, use }): Ingress | [] =>
+    ip === null ? [] : { ip, ipMode: use === "taken" ? "Proxy" : ipMode, ...(use === "served" && { ports }) },
   );
   return {
     ingress: [...entries, ...further],

@@ -1,14 +1,15 @@
 /** An address that a Service has or asks for is never replaced silently (P6 in `kubernetes/translate/placement`). */
-import { afterEach, expect, test } from "vitest";
+import { afterEach, describe, expect, test } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
 import { prepareSite } from "../../kubernetes/pods/site-upkeep.js";
 import { markUninstalled } from "../../kubernetes/uninstalled.js";
 import { egressAddress } from "./egress-resources.js";
-import { service } from "./resources.js";
+import { service, SERVICES } from "./resources.js";
 import { Scene } from "./scene.js";
 
 const [FIRST, SECOND, FOREIGN] = ["203.0.113.10", "203.0.113.11", "192.0.2.7"];
+const ADDRESSES = "ananta/addresses";
 
 let scene: Scene;
 afterEach(() => scene.stop());
@@ -27,6 +28,21 @@ const events = (wanted: string) =>
   scene.api
     .all<Resource & { reason: string; message: string }>("/api/v1/events")
     .filter(({ reason }) => reason === wanted);
+const onPort = (name: string, port: number, annotations: Readonly<Record<string, string>>) =>
+  service(name, { ports: [{ protocol: "TCP", port }] }, annotations);
+const annotate = (name: string, annotations: object) => scene.patch(name, { metadata: { annotations } });
+const statuses = (...names: readonly string[]) => names.map((name) => scene.statusOf(name));
+/** Each Vip as its address and ports. */
+const served = async () =>
+  (await scene.objects("Vip"))
+    .map(({ vip }) => [vip?.address, ...vip!.rules!.map(({ port }) => port)].join(" "))
+    .sort();
+
+async function restart(meanwhile?: () => Promise<unknown>): Promise<void> {
+  await scene.stopController();
+  await meanwhile?.();
+  await scene.startController();
+}
 
 test.each([
   ["192.0.2.96/29", "192.0.2.96"],
@@ -62,6 +78,104 @@ test("kube-proxy does not lead another Service's address to one that only holds 
   await scene.create(service("other"));
   await scene.create(having(service("web"), FIRST));
   expect(scene.service("web")?.ingress).toEqual([{ ip: FIRST, ipMode: "Proxy" }]);
+});
+
+describe("a Service that only holds an address in its status", () => {
+  const key = { "metallb.io/allow-shared-ip": "k" };
+  const copy = (port: number, annotations: Readonly<Record<string, string>> = key) => ({
+    ...onPort("copy", port, annotations),
+    status: { loadBalancer: { ingress: [{ ip: FIRST, ports: [{ protocol: "TCP", port }] }] } },
+  });
+
+  test.each([80, 81])("does not take the Vip for port %d, in the first pass or a later one", async (port) => {
+    await start();
+    await scene.create(service("live"));
+    const before = await scene.objects("Vip");
+    for (const meanwhile of [() => scene.create(copy(port)), undefined]) {
+      await restart(meanwhile);
+      expect(statuses("live", "copy")).toEqual([`InForce ${FIRST}`, `Refused ${FIRST}`]);
+    }
+    expect(await scene.objects("Vip")).toEqual(before);
+  });
+
+  test("does not inherit the Vip from those that share it", async () => {
+    await start();
+    const front = { "metallb.io/allow-shared-ip": "front" };
+    await scene.create(onPort("a", 53, front), onPort("b", 80, front));
+    await scene.create(copy(80));
+    await scene.delete("a");
+    await restart();
+    expect(statuses("b", "copy")).toEqual([`InForce ${FIRST}`, `Refused ${FIRST}`]);
+  });
+
+  test("comes last in a new site", async () => {
+    scene = await Scene.start("kept", ["2001:db8:f::7"]);
+    const status = { loadBalancer: { ingress: [{ ip: FIRST, ipMode: "Proxy" }] } };
+    await scene.create({ ...service("copy"), status } as ReturnType<typeof service>, having(service("live"), FIRST));
+    await scene.startController();
+    await scene.run(prepareSite(scene.operator, [FIRST]));
+    await scene.site.advance(5_000);
+    expect(statuses("live", "copy")).toEqual([`InForce ${FIRST}`, `Refused ${FIRST}`]);
+  });
+});
+
+describe.each(["ananta/sharing-key", "metallb.io/allow-shared-ip"])("with %s", (key) => {
+  const edits = ["a", "b"].flatMap((name) => [null, "other"].map((value) => [name, value] as const));
+  const split = (name: string) => (name === "a" ? [`${FIRST} 80`, `${SECOND} 53`] : [`${FIRST} 53`, `${SECOND} 80`]);
+  async function share(addresses?: string[]): Promise<void> {
+    await start(addresses);
+    await scene.create(onPort("a", 53, { [key]: "k" }), onPort("b", 80, { [key]: "k" }));
+  }
+
+  test.each(edits)("%s gets its own address when its key becomes %s", async (name, value) => {
+    await share();
+    await annotate(name, { [key]: value });
+    expect([scene.statusOf(name), await served()]).toEqual([`InForce ${SECOND}`, split(name)]);
+    expect(events("AddressChanged")).toHaveLength(1);
+  });
+
+  test.each(edits)("%s is served until an address is free when its key becomes %s", async (name, value) => {
+    await share([FIRST]);
+    await annotate(name, { [key]: value });
+    await scene.patch(name === "a" ? "b" : "a", { spec: { sessionAffinity: "ClientIP" } });
+    expect([scene.statusOf(name), await served()]).toEqual([`Refused ${FIRST}`, [`${FIRST} 53 80`]]);
+    await restart(() => scene.run(prepareSite(scene.operator, [SECOND])));
+    expect([scene.statusOf(name), await served()]).toEqual([`InForce ${SECOND}`, split(name)]);
+  });
+
+  test("a Service that is left out for a port gets its own address when it drops its key", async () => {
+    await share();
+    await scene.patch("a", { spec: { ports: [{ protocol: "TCP", port: 80 }] } });
+    expect(scene.statusOf("a")).toBe(`SharingConflict ${FIRST}`);
+    await annotate("a", { [key]: null });
+    expect(statuses("a", "b")).toEqual([`InForce ${SECOND}`, `InForce ${FIRST}`]);
+  });
+
+  test("a Service that drops its key and requests the shared address is served there", async () => {
+    await share();
+    await annotate("a", { [key]: null, [ADDRESSES]: FIRST });
+    expect([scene.statusOf("a"), await served()]).toEqual([`Refused ${FIRST}`, [`${FIRST} 53 80`]]);
+  });
+
+  test("a Service that waits for its own address does not follow the other one to a new address", async () => {
+    await share([FIRST]);
+    await scene.run(prepareSite(scene.operator, [], { spare: { addresses: [SECOND], automatic: false } }));
+    await annotate("b", { [key]: null });
+    await annotate("a", { [ADDRESSES]: SECOND });
+    expect([scene.statusOf("b"), await served()]).toEqual([`InForce ${FIRST}`, split("a")]);
+  });
+
+  test.each([
+    [null, [`${FIRST} 53`, `${SECOND} 80`]],
+    ["other", [`${FIRST} 53 80`]],
+  ])("the Vip stays when both keys become %s at once", async (value, vips) => {
+    await share();
+    const ids = scene.site.vipIds();
+    for (const name of ["a", "b"])
+      scene.api.patch(`${SERVICES}/${name}`, { metadata: { annotations: { [key]: value } } });
+    await scene.settle();
+    expect([await served(), scene.site.vipIds()]).toEqual([vips, expect.arrayContaining([...ids])]);
+  });
 });
 
 test("an EgressAddress keeps an address that is in no pool", async () => {
