@@ -4,16 +4,16 @@
  *
  * (G1) The Services of a pod are found by their selectors, because its EndpointSlices may come later.
  * (G2) No gate waits for a Service that cannot send to the pod: one with nodes as DIPs, whose kube-proxy wants a ready
- *      pod, or one that has got no address. A pod without any Service passes when it is otherwise ready.
+ *      pod, or one whose address is not served. A pod without any Service passes when it is otherwise ready.
  */
-import { type AddressFamily, familyOf } from "../../lib/core/address.js";
-import type { IpAddress } from "../../lib/core/brands.js";
+import type { AddressFamily } from "../../lib/core/address.js";
 import type { KubernetesApi } from "../api/api.js";
 import { keyOf } from "../api/reflector.js";
 import { WriteQueue } from "../api/write-queue.js";
 import { type ControllerEnv, timestampOf } from "../pause.js";
 import { isSupported } from "../translate/frontend.js";
 import { groupOf } from "../translate/owner.js";
+import { servedPorts } from "../translate/placement.js";
 import { memberOf, podPoolName } from "../translate/pod-backends.js";
 import { gateType, type Pod } from "../translate/pod.js";
 import type { Service } from "../translate/resources.js";
@@ -81,7 +81,7 @@ export class ReadinessGates {
     const { owner, cluster, pools, choiceOf } = this.#input;
     if (choiceOf(service).kind === "nodes") return []; // (G2)
     const isNew = conditionOf(service, conditionType(owner.loadBalancerClass)) === null;
-    const families = isNew ? service.families : service.ingress.map(({ ip = "" }) => familyOf(ip as IpAddress)); // (G2)
+    const families = service.families.filter((family) => isNew || servedPorts(service, family).length > 0); // (G2)
     return families.map((family) => {
       let endpoints = cluster.endpointsOf(service, family);
       for (const port of service.ports.filter(isSupported)) {

@@ -1,7 +1,7 @@
 /** The readiness gate. The tests act as the kubelet, and as the controller of EndpointSlices. */
 import { expect, test } from "vitest";
 import type { RawPod } from "../../kubernetes/translate/pod.js";
-import { A, A6, answering, B, C, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
+import { A, A6, answering, B, C, podService, putSlice, setEndpoints, startWithPods, VIP } from "./pod-scene.js";
 import { PODS } from "./resources.js";
 import type { Scene } from "./scene.js";
 
@@ -107,6 +107,22 @@ test("no gate waits for a Service that cannot send to the pod, or that is delete
   expect(passed(scene)).toEqual(["a"]);
   await scene.delete("web");
   expect(passed(scene)).toEqual(["a", "b"]);
+  await scene.stop();
+});
+
+test.each([
+  ["in no pool", "192.0.2.7"],
+  ["that of another Service", VIP],
+  ["that of a node", "10.0.1.1"],
+])("no gate waits for a Service whose address is %s", async (_, ip) => {
+  const scene = await startWithPods("not served");
+  await scene.run(scene.operator.apply([{ metadata: { name: "nodes" }, addressPool: { addresses: ["10.0.1.1"] } }]));
+  await scene.create(podService("other", { loadBalancerIP: VIP }));
+  const web = { ...podService("web"), status: { loadBalancer: { ingress: [{ ip }] } } };
+  await scene.create(web);
+  await createPod(scene, A);
+  await setEndpoints(scene, "web", [starting(A)]);
+  expect(passed(scene)).toEqual(["a"]);
   await scene.stop();
 });
 
