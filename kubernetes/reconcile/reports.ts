@@ -3,6 +3,7 @@ import { groupBy } from "../../lib/core/group-by.js";
 import { backendProblem } from "../translate/backend-problems.js";
 import type { Choice } from "../translate/backends.js";
 import { noticesOf } from "../translate/notices.js";
+import { isShortName } from "../translate/owner.js";
 import type { Service } from "../translate/resources.js";
 import { lacksSession, releaseOf, type Report, reportOf } from "../translate/status.js";
 import { type Allocations, obsoleteOf } from "./allocation.js";
@@ -65,7 +66,10 @@ function ofServed(pass: Pass, service: Service, choice: Choice, frontends: reado
   const ofBackends = backends.map(({ family, faults }) =>
     backendProblem(cluster, service, { family, kind: choice.kind, faults: faults.flatMap((each) => each ?? []) }),
   );
-  const status = reportOf(service, choice, outcomes, [egressProblemOf(service.key), ...ofBackends]);
+  // The releases that gave short names ignored other balancers' annotations, and their Services stay ready.
+  const isOld = outcomes.some(({ address }) => isShortName(site.vipAt(address ?? "")?.name ?? ""));
+  const judged = isOld ? { ...service, staleRequest: null } : service;
+  const status = reportOf(judged, choice, outcomes, [egressProblemOf(service.key), ...ofBackends]);
   const lacksOnlySessions = outcomes.every(({ problem }) => problem === null || lacksSession(problem));
   const isEarly = lacksStatus && (lacksOnlySessions || status.condition?.status === "True");
   return {

@@ -12,7 +12,7 @@ export function noticesOf(
   report: Report,
   site: { readonly hasStickyClients: boolean },
 ): Notice[] {
-  const { affinitySeconds, balancing, ports, unknownAnnotations } = service;
+  const { affinitySeconds, balancing, ports, staleRequest: stale, unknownAnnotations } = service;
   const unused = (name: keyof typeof balancing, why: string): readonly Notice[] =>
     balancing[name] === "" ? [] : [withoutEffect(ANNOTATIONS[name], why)];
   const hasTcp = ports.some(({ protocol }) => protocol === "TCP");
@@ -25,6 +25,9 @@ export function noticesOf(
       isWarning: true,
     })),
     ...service.ignoredFields,
+    ...(stale === null
+      ? []
+      : [withoutEffect(stale.annotation, `request ${stale.address} in ${ANNOTATIONS.addresses}`)]),
     ...(because === null || service.backends === null ? [] : [withoutEffect(ANNOTATIONS.backends, because)]),
     ...(affinitySeconds === null || site.hasStickyClients ? [] : [withoutEffect("timeoutSeconds", oldLevel)]),
     ...(hasTcp ? [] : names.flatMap((name) => unused(name, "the Service has no TCP port"))),

@@ -51,6 +51,7 @@ const namesWith =
 /** Returns an RFC 1123 label that begins with `text`, and differs for other `details`. Its hash has 128 bits. */
 export const nameOf = namesWith(32);
 export const shortNameOf = namesWith(12);
+export const isShortName = (name: string): boolean => /-[0-9a-f]{12}$/.test(name);
 
 type Grouped = Pick<Service, "namespace" | "name" | "sharingKey">;
 

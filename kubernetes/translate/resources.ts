@@ -92,7 +92,7 @@ export interface Service {
   readonly sourceRanges: readonly string[];
   /** Requested addresses, as written. */
   readonly addresses: readonly string[];
-  /** A request to another load balancer that does not count, because the Service has another address. */
+  /** A request to another load balancer that does not count, because the Service has or requests another address. */
   readonly staleRequest: OtherRequest["stale"];
   readonly addressPool: string | null;
   readonly sharingKey: string | null;
@@ -124,8 +124,7 @@ export function readService(raw: RawService): Service {
   const ofMetalLb = (key: string) => annotations[`metallb.io/${key}`] || annotations[`metallb.universe.tf/${key}`];
   const sharingKey = annotations[ANNOTATIONS.sharingKey] || null;
   const annotated = listIn(annotations[ANNOTATIONS.addresses] || ofMetalLb("loadBalancerIPs"));
-  const other = otherRequestOf(raw);
-  const addresses = [annotated, other.addresses].find(({ length }) => length > 0) ?? listIn(spec.loadBalancerIP);
+  const { addresses, ...other } = otherRequestOf(raw, annotated);
   const affinitySeconds = spec.sessionAffinityConfig?.clientIP?.timeoutSeconds ?? AFFINITY_SECONDS.usual;
   return {
     key: keyOf(metadata),
@@ -151,7 +150,7 @@ export function readService(raw: RawService): Service {
     needsOneFamily: spec.ipFamilyPolicy === "PreferDualStack",
     sourceRanges: listIn(spec.loadBalancerSourceRanges?.join() || annotations[SOURCE_RANGES]),
     addresses,
-    staleRequest: annotated.length === 0 ? other.stale : null,
+    staleRequest: other.stale,
     addressPool: annotations[ANNOTATIONS.addressPool] || ofMetalLb("address-pool") || null,
     sharingKey,
     optionalSharingKey: sharingKey === null ? ofMetalLb("allow-shared-ip") || other.sharingKey : null,

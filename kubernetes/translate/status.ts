@@ -111,7 +111,7 @@ function requestProblem({ staleRequest: stale }: Service, further: readonly Ingr
     reason: "AddressConflict",
     message: `${text}; name one in ${ANNOTATIONS.addresses}`,
   });
-  if (stale !== null)
+  if (stale?.isOverruled === false)
     return conflict(`${stale.annotation} requests ${stale.address}, and the Service has another address`);
   const others = listed(further.map(({ ip = "" }) => ip));
   return further.length === 0

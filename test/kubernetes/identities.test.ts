@@ -70,6 +70,20 @@ test("the objects of release 0.4.0 keep their names, specs and connections, also
   expect(await stored()).toMatchObject(RELEASED.map(({ metadata }) => ({ metadata })));
 });
 
+test.each(["192.0.2.7", "2001:db8:f::7", "dhcp"])(
+  "a Service of release 0.4.0 stays ready although kube-vip's annotation names %s",
+  async (text) => {
+    await workloads("leftover");
+    await scene.site.apply(...RELEASED);
+    const ip = RELEASED.find((one) => one.vip && one.metadata?.name?.includes("local"))?.vip?.address;
+    const metadata = { annotations: { "kube-vip.io/loadbalancerIPs": text } };
+    await scene.patch("local", { metadata, status: { loadBalancer: { ingress: [{ ip }] } } });
+    await startController();
+    expect(scene.statusOf("local")).toBe(`InForce ${ip}`);
+    expect(JSON.stringify(scene.api.all("/api/v1/events"))).toContain("kube-vip.io/loadbalancerIPs has no effect");
+  },
+);
+
 test("a released pool of another namespace is left alone, although a Service has its short name", async () => {
   await workloads("pool of another");
   const moved = RELEASED.map((one) => {

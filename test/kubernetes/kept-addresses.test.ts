@@ -9,7 +9,7 @@ import { service, SERVICES } from "./resources.js";
 import { Scene } from "./scene.js";
 
 const [FIRST, SECOND, FOREIGN] = ["203.0.113.10", "203.0.113.11", "192.0.2.7"];
-const ADDRESSES = "ananta/addresses";
+const [ADDRESSES, KUBE_VIP] = ["ananta/addresses", "kube-vip.io/loadbalancerIPs"];
 
 let scene: Scene;
 afterEach(() => scene.stop());
@@ -176,6 +176,50 @@ describe.each(["ananta/sharing-key", "metallb.io/allow-shared-ip"])("with %s", (
     await scene.settle();
     expect([await served(), scene.site.vipIds()]).toEqual([vips, expect.arrayContaining([...ids])]);
   });
+});
+
+describe.each([
+  [KUBE_VIP, {}],
+  ["lbipam.cilium.io/ips", { "lbipam.cilium.io/sharing-key": "k" }],
+])("Services that share the address in %s", (request, key) => {
+  async function share(): Promise<void> {
+    await start();
+    const annotations = { [request]: FIRST, ...key };
+    await scene.create(having(onPort("a", 53, annotations), FIRST), having(onPort("b", 80, annotations), FIRST));
+  }
+
+  test.each(["a", "b"])("keep it when that of %s names another one, or none", async (name) => {
+    await share();
+    for (const text of [SECOND, "x"]) {
+      await annotate(name, { [request]: text });
+      expect([scene.statusOf(name), await served()]).toEqual([`AddressConflict ${FIRST}`, [`${FIRST} 53 80`]]);
+    }
+  });
+
+  test.each([
+    ["a", "b"],
+    ["b", "a"],
+  ])("move to another one, first %s and then %s", async (...names) => {
+    await share();
+    await annotate(names[0], { [ADDRESSES]: FOREIGN });
+    expect(await served()).toEqual([`${FIRST} 53 80`]);
+    for (const name of names) await annotate(name, { [ADDRESSES]: SECOND });
+    await restart();
+    expect([statuses("a", "b"), await served()]).toEqual([names.map(() => `InForce ${SECOND}`), [`${SECOND} 53 80`]]);
+  });
+});
+
+test("loadBalancerIP comes before another balancer's annotation, unless the Service has that address", async () => {
+  await start();
+  const asking = (name: string, own: string, other: string) =>
+    service(name, { loadBalancerIP: own }, { [KUBE_VIP]: other });
+  await scene.create(
+    asking("new", "203.0.113.17", FOREIGN),
+    having(asking("old", FIRST, "203.0.113.18"), FIRST),
+    having(asking("moved", "203.0.113.19", SECOND), SECOND),
+  );
+  expect(statuses("new", "old", "moved")).toEqual(["203.0.113.17", FIRST, SECOND].map((ip) => `InForce ${ip}`));
+  expect(events("FieldWithoutEffect").filter(({ message }) => message.startsWith(KUBE_VIP))).toHaveLength(2);
 });
 
 test("an EgressAddress keeps an address that is in no pool", async () => {
