@@ -5,10 +5,11 @@
 import { expect } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { nodeIdOf } from "../../kubernetes/pods/identities.js";
+import { MANAGERS_PROBLEM } from "../../kubernetes/pods/installation-problems.js";
 import { ManagerSet, type ManagerSetOptions } from "../../kubernetes/pods/managers/manager-set.js";
 import { RECORD_MAP, recordIn } from "../../kubernetes/pods/managers/record.js";
 import type { Site } from "../../kubernetes/pods/managers/site.js";
-import { labelsOf, Namespace, type WithData } from "../../kubernetes/pods/namespace.js";
+import { labelsOf, Namespace, STATE_MAP, type WithData } from "../../kubernetes/pods/namespace.js";
 import type { ClusterNode, OwnPod } from "../../kubernetes/pods/resources.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { FakeApi } from "./fake-api.js";
@@ -88,6 +89,11 @@ export class ManagerScene {
 
   get minAvailable(): number {
     return this.all<Resource & { spec: { minAvailable: number } }>("poddisruptionbudgets")[0]!.spec.minAvailable;
+  }
+
+  /** The problem that `ananta status` and the Services show. */
+  get published(): string | null {
+    return this.all("configmaps").find(({ metadata }) => metadata.name === STATE_MAP)?.data?.[MANAGERS_PROBLEM] ?? null;
   }
 
   events(wanted: string): readonly string[] {

@@ -1,5 +1,6 @@
 /** The site operator looks after the Managers. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
+import type { Resource } from "../../kubernetes/api/reflector.js";
 import { placesOf } from "../../kubernetes/pods/managers/places.js";
 import { labelsOf } from "../../kubernetes/pods/namespace.js";
 import { createRandom } from "../../lib/core/random.js";
@@ -20,6 +21,16 @@ function expectSettled(scene: ManagerScene, replicas: number, epochs: number, ob
   expect(scene.siteOperator.problem).toBeNull();
   expect(scene.serving).toMatchObject({ voters: { length: replicas }, learners: [], objects });
   expect([scene.pods.length, scene.all("services").length, scene.epochs.size]).toEqual([replicas, replicas, epochs]);
+}
+
+/** Returns the spy that refuses the creation of Secrets whose name has the `ending`. */
+function refuseSecrets({ namespace }: ManagerScene, ending = "") {
+  const create = namespace.create.bind(namespace);
+  return vi.spyOn(namespace, "create").mockImplementation((kind, resource) => {
+    const { name } = (resource as Resource).metadata;
+    if (kind !== "secrets" || !name.endsWith(ending)) return create(kind, resource);
+    return Promise.reject(new Error(`secrets "${name}" is forbidden: exceeded quota`));
+  });
 }
 
 const alwaysServes = (scene: ManagerScene) => () => expect(scene.serving).toBeDefined();
@@ -139,6 +150,20 @@ test("a backup that needs several Secrets is restored, and one that lacks a part
   scene.delete("pods");
   await scene.pass(10);
   expectSettled(scene, 1, 2, ["web", large]);
+});
+
+test("backups that fail are a problem until one succeeds", async () => {
+  const scene = await siteOn(3);
+  const refusal = refuseSecrets(scene);
+  scene.apply("mail");
+  await scene.pass(10);
+  expect(scene.published).toBeNull();
+  const text = 'the site cannot be backed up: secrets "ananta-backup-*" is forbidden: exceeded quota';
+  await scene.pass(40, () => expect(scene.keeper.problem).toBe(text));
+  expect([scene.events("ManagersWaiting"), scene.published]).toEqual([[text], text]);
+  refusal.mockRestore();
+  await scene.pass(7);
+  expect([scene.keeper.problem, scene.published]).toEqual([null, null]);
 });
 
 test("a new backup replaces the former one, but not one whose description cannot be read", async () => {

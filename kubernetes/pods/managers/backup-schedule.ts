@@ -1,5 +1,6 @@
 /** Decides when the site is saved: soon after a change of objects or backends, and seldom for SNAT ports and health. */
 import type { Clock } from "../../../lib/runtime/env.js";
+import { messageOf } from "../../api/api.js";
 import { timestampOf } from "../../pause.js";
 import type { Namespace } from "../namespace.js";
 import { saveBackup } from "./backups.js";
@@ -17,6 +18,7 @@ export class BackupSchedule {
   readonly #site: Site;
   #changes = 0;
   #saved = { changes: -1, outline: "", atMs: -Infinity, gapMs: 0 };
+  #failure: { readonly text: string; readonly sinceMs: number } | null = null;
 
   constructor(clock: Clock, namespace: Namespace, site: Site) {
     this.#clock = clock;
@@ -26,6 +28,11 @@ export class BackupSchedule {
 
   get isPending(): boolean {
     return this.#saved.changes !== this.#changes;
+  }
+
+  /** Cause of the last failure, and the time of the first one in a row. Null: the last attempt has succeeded. */
+  get failure() {
+    return this.#failure;
   }
 
   changed(): void {
@@ -57,8 +64,16 @@ export class BackupSchedule {
   async save(holding: Holding, { nextId }: ManagerRecord): Promise<number> {
     const { clusterId, epoch, index } = holding;
     const facts = { clusterId, epoch, index, nextId, savedAt: timestampOf(this.#clock) };
-    const bytes = await holding.download();
-    await saveBackup(this.#namespace, facts, bytes);
-    return bytes.length;
+    try {
+      const bytes = await holding.download();
+      await saveBackup(this.#namespace, facts, bytes);
+      this.#failure = null;
+      return bytes.length;
+    } catch (cause) {
+      // The random name would make each attempt a new problem.
+      const text = `the site cannot be backed up: ${messageOf(cause).replaceAll(/(?<=ananta-backup-)[\w-]+/g, "*")}`;
+      this.#failure = { text, sinceMs: this.#failure?.sinceMs ?? this.#clock.nowMs() };
+      throw new Error(text, { cause });
+    }
   }
 }

@@ -49,7 +49,7 @@ export class ManagerSet {
   #problem: { readonly text: string; readonly sinceMs: number; isPosted: boolean } | null = null;
   #servingEpoch: number | null = null;
   /** Undefined: an earlier keeper may have left one. */
-  #refusal: string | null | undefined;
+  #published: string | null | undefined;
 
   constructor(env: ControllerEnv, options: ManagerSetOptions) {
     this.#env = env;
@@ -78,11 +78,16 @@ export class ManagerSet {
     const step = await this.#plan(round);
     await this.#take(step, round).catch(note);
     const isResting = step.kind === "rest";
+    const warn = (caught: unknown): void => this.#env.log.warn("a backup has failed", { error: messageOf(caught) });
     if (this.#silentSinceMs === null && (isResting || step.kind === "wait" || failures.length > 0))
-      await this.backups.saveIfDue(round.situation.record).catch(note);
+      await this.backups.saveIfDue(round.situation.record).catch(warn);
+    const unsaved = this.backups.failure;
     const awaited = step.kind === "wait" ? step.reason + unscheduledIn(round) : "the Managers change";
-    await this.#report(round, failures[0] ?? (isResting ? null : awaited));
-    await this.#publish(failures.find((text) => text.includes("is forbidden")) ?? null);
+    await this.#report(round, failures[0] ?? (isResting ? (unsaved?.text ?? null) : awaited));
+    const refusal = failures.find((text) => text.includes("is forbidden") && text !== unsaved?.text);
+    await this.#publish(
+      refusal ? `a pod of ananta-manager cannot be created: ${refusal.slice(0, CAUSE_MAX)}` : this.#lasting(unsaved),
+    );
     if (step.kind === "wait" || failures.length > 0 || (isResting && this.backups.isPending)) return PAUSE_MS.wait;
     return isResting ? PAUSE_MS.rest : PAUSE_MS.step;
   }
@@ -207,12 +212,17 @@ export class ManagerSet {
     }
   }
 
-  /** Tells `status` and the Services what the API server forbids, as for a quota. */
-  async #publish(refusal: string | null): Promise<void> {
-    if (refusal === this.#refusal) return;
-    const text = refusal && `a pod of ananta-manager cannot be created: ${refusal.slice(0, CAUSE_MAX)}`;
+  /** Returns the text of a failure that has lasted. A short one is no reason to write to all Services. */
+  #lasting(failure: { readonly text: string; readonly sinceMs: number } | null): string | null {
+    const hasLasted = failure !== null && this.#env.clock.nowMs() - failure.sinceMs >= STUCK_MS;
+    return hasLasted ? failure.text.slice(0, CAUSE_MAX) : null;
+  }
+
+  /** Tells `status` and the Services what keeps the keeper from its work, such as a quota. */
+  async #publish(text: string | null): Promise<void> {
+    if (text === this.#published) return;
     await this.#options.namespace.setKey(STATE_MAP, MANAGERS_PROBLEM, text);
-    this.#refusal = refusal;
+    this.#published = text;
   }
 
   #tell({ workload }: Round, status: "True" | "False", reason: string, message: string): Promise<void> {
