@@ -1,6 +1,7 @@
 /** The site operator looks after the Managers. */
 import { expect, test, vi } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
+import { timestampOf } from "../../kubernetes/pause.js";
 import { placesOf } from "../../kubernetes/pods/managers/places.js";
 import { labelsOf } from "../../kubernetes/pods/namespace.js";
 import { createRandom } from "../../lib/core/random.js";
@@ -164,6 +165,31 @@ test("backups that fail are a problem until one succeeds", async () => {
   refusal.mockRestore();
   await scene.pass(7);
   expect([scene.keeper.problem, scene.published]).toEqual([null, null]);
+});
+
+test("a backup that fails leaves no parts, and a new keeper waits before it tries again", async () => {
+  const scene = await siteOn(1, { replicas: 1 });
+  const before = scene.all("secrets");
+  const refusal = refuseSecrets(scene, "-001");
+  scene.restartKeeper();
+  scene.apply("x".repeat(1_000_000));
+  await scene.pass(8);
+  expect.soft(refusal).toHaveBeenCalledTimes(4);
+  expect(scene.all("secrets").map(({ metadata }) => metadata)).toEqual(before.map(({ metadata }) => metadata));
+});
+
+test("the parts that a killed keeper has left are deleted once no keeper can be writing them", async () => {
+  const scene = await siteOn(1, { replicas: 1 });
+  const facts = { name: "cut", partCount: 2, epoch: 1, index: 9, nextId: 2, savedAt: timestampOf(scene.env.clock) };
+  const annotations = { "ananta/backup": JSON.stringify(facts) };
+  scene.server.create("/api/v1/secrets", { metadata: { name: "cut-000", labels: labelsOf("backup"), annotations } });
+  refuseSecrets(scene);
+  scene.apply("mail");
+  await scene.pass(6);
+  expect(scene.all("secrets")).toHaveLength(2);
+  await scene.world.advance(300_000);
+  await scene.pass(6);
+  expect(scene.all("secrets").map(({ metadata }) => metadata.name)).toEqual([expect.stringMatching(/^ananta-backup/)]);
 });
 
 test("a new backup replaces the former one, but not one whose description cannot be read", async () => {

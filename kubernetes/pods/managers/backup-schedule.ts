@@ -17,7 +17,7 @@ export class BackupSchedule {
   readonly #namespace: Namespace;
   readonly #site: Site;
   #changes = 0;
-  #saved = { changes: -1, outline: "", atMs: -Infinity, gapMs: 0 };
+  #saved = { changes: -1, outline: "", atMs: -Infinity, gapMs: GAP_MS.min };
   #failure: { readonly text: string; readonly sinceMs: number } | null = null;
 
   constructor(clock: Clock, namespace: Namespace, site: Site) {

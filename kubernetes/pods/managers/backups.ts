@@ -6,6 +6,8 @@ import { labelsOf, type Namespace, type WithData } from "../namespace.js";
 /** A Secret holds 1 MiB. */
 const PART_BYTES = 900_000;
 const FACTS = "ananta/backup";
+/** Age in ms from which no keeper still writes an incomplete backup. Two keepers may run during an upgrade. */
+const ABANDONED_MS = 300_000;
 
 const facts = z.object({
   /** Common beginning of the names of its Secrets. */
@@ -40,14 +42,16 @@ function factsOf({ metadata }: WithData): Facts | null {
   }
 }
 
+const isComplete = (backup: Facts, secrets: readonly WithData[]): boolean =>
+  secretsOf(backup).every((name) => secrets.some(({ metadata }) => metadata.name === name));
+
 /** Returns the newest backup that has all its parts. */
 export async function newestBackup(namespace: Namespace): Promise<Backup | null> {
   const secrets = await namespace.list<WithData>("secrets", "backup");
-  const names = new Set(secrets.map(({ metadata }) => metadata.name));
   const all = secrets.flatMap((secret) => factsOf(secret) ?? []).map((one) => ({ ...one, secrets: secretsOf(one) }));
   return (
     all
-      .filter((one) => one.secrets.every((name) => names.has(name)))
+      .filter((one) => isComplete(one, secrets))
       .sort(lead)
       .at(-1) ?? null
   );
@@ -57,12 +61,23 @@ export async function saveBackup(namespace: Namespace, given: Omit<Facts, "name"
   const name = `ananta-backup-${randomBytes(4).toString("hex")}`;
   const own = { ...given, name, partCount: Math.ceil(bytes.length / PART_BYTES) };
   const before = await namespace.list<WithData>("secrets", "backup");
-  for (const [part, secret] of secretsOf(own).entries())
-    await namespace.create("secrets", {
-      metadata: { name: secret, labels: labelsOf("backup"), annotations: { [FACTS]: JSON.stringify(own) } },
-      immutable: true,
-      data: { [secret]: bytes.subarray(part * PART_BYTES, (part + 1) * PART_BYTES).toString("base64") },
-    });
+  // Abandoned parts go first, because they may fill a quota.
+  for (const secret of before) {
+    const former = factsOf(secret);
+    const isOld = former !== null && Date.parse(own.savedAt) - Date.parse(former.savedAt) >= ABANDONED_MS;
+    if (isOld && !isComplete(former, before)) await namespace.delete("secrets", secret);
+  }
+  const written: WithData[] = [];
+  try {
+    for (const [part, secret] of secretsOf(own).entries()) {
+      const metadata = { name: secret, labels: labelsOf("backup"), annotations: { [FACTS]: JSON.stringify(own) } };
+      const data = { [secret]: bytes.subarray(part * PART_BYTES, (part + 1) * PART_BYTES).toString("base64") };
+      written.push(await namespace.create("secrets", { metadata, immutable: true, data }));
+    }
+  } catch (caught) {
+    await Promise.allSettled(written.map((secret) => namespace.delete("secrets", secret)));
+    throw caught;
+  }
   for (const secret of before) {
     const former = factsOf(secret); // without them it may be the newer one
     if (former !== null && lead(own, former) >= 0) await namespace.delete("secrets", secret);
