@@ -51,7 +51,9 @@ async function readState(namespace: Namespace) {
   const strayKeeper = pods.find(
     ({ metadata, spec }) => metadata.labels?.[COMPONENT] === "keeper" && spec.nodeName && !nodes.has(spec.nodeName),
   );
-  return { pin, generation, strayKeeper, hasMuxKey: trust.muxKeyOf === pin, nodes: progressOf(pin, pods, nodes) };
+  const hasSecret = (await namespace.get("secrets", AUTHORITY_SECRET)) !== null;
+  const hasMuxKey = trust.muxKeyOf === pin;
+  return { pin, generation, strayKeeper, hasSecret, hasMuxKey, nodes: progressOf(pin, pods, nodes) };
 }
 
 async function rotate(context: CaContext, before: State): Promise<State> {
@@ -91,7 +93,8 @@ async function checkRotation({ featureLevel }: CaContext, { strayKeeper }: State
     throw refuse(`a rotation needs feature level ${LEVEL_OF.keys}; run: ananta cluster upgrade`);
 }
 
-const problemsOf = ({ nodes, hasMuxKey }: State): readonly string[] => [
+const problemsOf = ({ nodes, hasSecret, hasMuxKey }: State): readonly string[] => [
+  ...(hasSecret ? [] : [`the Secret ${AUTHORITY_SECRET} is missing; the keeper's log says why it has no next CA`]),
   ...nodes
     .filter(({ behind }) => behind.length > 0)
     .map(({ name, isReady, behind }) =>

@@ -9,6 +9,7 @@ import { isEqual } from "../../lib/core/equal.js";
 import type { Identity } from "../../lib/core/identity.js";
 import { factsOf, makeCa, signWith } from "../../lib/runtime/node/tls/ca.js";
 import type { Issued } from "../../lib/runtime/node/tls/issue.js";
+import { messageOf } from "../api/api.js";
 import { Reflector, type Resource, runAll } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
 import { TRUST_DOMAIN } from "./identities.js";
@@ -29,6 +30,8 @@ export interface ClusterCaOptions {
 }
 
 export class ClusterCa {
+  /** Null: the last round has published the CA and the nodes. */
+  problem: string | null = null;
   readonly #env: ControllerEnv;
   readonly #options: ClusterCaOptions;
   readonly #rounds = new Rounds();
@@ -56,7 +59,11 @@ export class ClusterCa {
     const reflectors = sources.map((source) => new Reflector(this.#env, namespace.api, { ...source, ...follow }));
     void runAll(reflectors, signal, () => undefined);
     await this.#rounds.run(this.#env, signal, "cannot publish the CA", async () => {
-      const pauseMs = await this.#publish();
+      const pauseMs = await this.#publish().catch((caught: unknown) => {
+        this.problem = `cannot publish the CA: ${messageOf(caught)}`;
+        throw caught;
+      });
+      this.problem = null;
       if (this.#published !== null) published();
       return pauseMs;
     });

@@ -126,7 +126,11 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
   return startWithOperations(component, {
     metrics: [],
     ready: () => [
-      { name: "signing", ok: isSigning, reason: "the CA or the requests have not been read yet" },
+      {
+        name: "signing",
+        ok: isSigning && authority.problem === null,
+        reason: authority.problem ?? "the CA or the requests have not been read yet",
+      },
       { name: "managers", ok: managers.problem === null, reason: managers.problem ?? "" },
       { name: "site", ok: preparation.epoch === managers.servingEpoch, reason: preparation.problem },
     ],

@@ -160,18 +160,18 @@ test("backups that fail are a problem until one succeeds", async () => {
   await scene.pass(10);
   expect(scene.published).toBeNull();
   const text = 'the site cannot be backed up: secrets "ananta-backup-*" is forbidden: exceeded quota';
-  await scene.pass(40, () => expect(scene.keeper.problem).toBe(text));
+  await scene.pass(40, () => expect(scene.siteOperator.problem).toBe(text));
   expect([scene.events("ManagersWaiting"), scene.published]).toEqual([[text], text]);
   refusal.mockRestore();
   await scene.pass(7);
-  expect([scene.keeper.problem, scene.published]).toEqual([null, null]);
+  expect([scene.siteOperator.problem, scene.published]).toEqual([null, null]);
 });
 
 test("a backup that fails leaves no parts, and a new keeper waits before it tries again", async () => {
   const scene = await siteOn(1, { replicas: 1 });
   const before = scene.all("secrets");
   const refusal = refuseSecrets(scene, "-001");
-  scene.restartKeeper();
+  scene.restartSiteOperator();
   scene.apply("x".repeat(1_000_000));
   await scene.pass(8);
   expect.soft(refusal).toHaveBeenCalledTimes(4);
@@ -190,6 +190,19 @@ test("the parts that a killed keeper has left are deleted once no keeper can be 
   await scene.world.advance(300_000);
   await scene.pass(6);
   expect(scene.all("secrets").map(({ metadata }) => metadata.name)).toEqual([expect.stringMatching(/^ananta-backup/)]);
+});
+
+test.each<[string, (scene: ManagerScene) => unknown]>([
+  ["is damaged", ({ server }) => server.patch("/api/v1/configmaps/ananta-managers", { data: { record: "{" } })],
+  ["is missing", (scene) => scene.delete("podtemplates")],
+  ["forbidden", ({ server }) => server.forbiddenKinds.add("services")],
+])("a keeper that cannot read the cluster says so: %s", async (text, harm) => {
+  const scene = await siteOn(1, { replicas: 1 });
+  harm(scene);
+  for (const published of [null, expect.stringContaining(text) as string]) {
+    await Promise.allSettled([scene.siteOperator.round(), scene.world.advance(31_000)]);
+    expect([scene.siteOperator.problem, scene.published]).toEqual([expect.stringContaining(text), published]);
+  }
 });
 
 test("a new backup replaces the former one, but not one whose description cannot be read", async () => {

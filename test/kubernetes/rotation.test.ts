@@ -191,10 +191,21 @@ test("the command changes nothing below level 9, beside the keeper pod of a dele
   expect(server.all(SECRETS)).toEqual(before);
 });
 
-test("a rotation that finds no site operator is completed by the next one", async () => {
-  const { siteOperator, startSiteOperator, follows, run, ca } = await twoPods();
+test("a keeper that cannot make the next CA says so until it has", async () => {
+  const { server, advancing, follows, clusterCa } = await twoPods();
+  server.forbiddenKinds.add("secrets");
+  server.delete(SECRET);
+  await advancing(() => expect(clusterCa().problem).toBe("cannot publish the CA: forbidden"));
+  server.forbiddenKinds.clear();
+  await follows(2);
+  expect(clusterCa().problem).toBeNull();
+});
+
+test("a rotation that finds no keeper is completed by the next one", async () => {
+  const { siteOperator, startSiteOperator, follows, run, ca, lines } = await twoPods();
   siteOperator.abort();
   await expect(run(ca("rotate"), 10_000)).rejects.toThrow("has not made the next CA yet");
+  expect([await run(ca("show")), lines.at(-1)]).toEqual([3, expect.stringContaining("ananta-authority is missing")]);
   await startSiteOperator();
   await follows(2);
 });

@@ -61,11 +61,13 @@ export async function siteOperatorScene(server = new FakeApi()) {
   const namespace = new Namespace(apiOf({}), "ananta");
   const issuerOf = (pod: Author) => siteOperatorAsIssuer(env, apiOf(pod), signerOf("ananta"), "pod", lifetime().signal);
 
+  let latest: ClusterCa;
   const startSiteOperator = async (): Promise<AbortController> => {
     const end = lifetime();
     const changed = (): void => clusterCa.nodesChanged();
     const nodes = new Reflector(env, client, { path: NODES, read: readNode, changed });
     const clusterCa = new ClusterCa(env, { namespace, certificateSeconds: 1_000, nodes: nodes.items });
+    latest = clusterCa;
     await run(new Promise<void>((listed) => void nodes.run(end.signal, listed)));
     await run(new Promise<void>((published) => void clusterCa.run(end.signal, published)));
     void signRequests({ env, namespace, clusterCa, nodes: nodes.items }, end.signal, () => undefined);
@@ -103,5 +105,6 @@ export async function siteOperatorScene(server = new FakeApi()) {
   for (const name of ["node1", "node2"]) server.create(NODES, { metadata: { name, uid: `uid-${name}` }, status });
   const trust = () => readTrust(server.all<WithData>(namespace.pathOf("configmaps"))[0]?.data)!;
   const siteOperator = await startSiteOperator();
-  return { world, env, server, namespace, advancing, run, issuerOf, siteOperator, startSiteOperator, startPod, trust };
+  const clusterCa = (): ClusterCa => latest;
+  return { world, env, server, namespace, advancing, run, issuerOf, siteOperator, startSiteOperator, startPod, trust, clusterCa };
 }

@@ -10,7 +10,7 @@ import type { Nodes } from "../resources.js";
 import { BackupSchedule } from "./backup-schedule.js";
 import { lead, newestBackup } from "./backups.js";
 import { firstRecord, nextEpoch } from "./epochs.js";
-import { referenceTo, type Storage } from "./manifests.js";
+import { referenceTo, type Storage, WORKLOAD } from "./manifests.js";
 import { placesOf } from "./places.js";
 import { crowdedNodes, minAvailable, type Situation, type Step, stepWithoutQuorum, stepWithQuorum } from "./plan.js";
 import { type ManagerRecord, newMember, podNameOf, RECORD_MAP, recordIn, writeRecord } from "./record.js";
@@ -69,8 +69,14 @@ export class ManagerSet {
 
   /** Resolves with the time in ms until the next round. */
   async round(): Promise<number> {
-    const round = await this.#read();
-    if (round === null) return PAUSE_MS.wait;
+    const round = await this.#read().catch(async (caught: unknown) => {
+      await this.#reportUnread(messageOf(caught));
+      throw caught;
+    });
+    if (round === null) {
+      await this.#reportUnread(`the PodTemplate ${WORKLOAD} is missing; apply the chart again`);
+      return PAUSE_MS.wait;
+    }
     const failures: string[] = [];
     const note = (caught: unknown): void => void failures.push(messageOf(caught));
     // Each part also works if another one is refused, as by a quota.
@@ -200,13 +206,20 @@ export class ManagerSet {
     await this.#tell(round, "False", "SiteRebuilt", message);
   }
 
-  async #report(round: Round, text: string | null): Promise<void> {
+  async #reportUnread(cause: string): Promise<void> {
+    await this.#report(null, `the keeper cannot look after the Managers: ${cause}`);
+    const text = this.#lasting(this.#problem);
+    if (text !== null) await this.#publish(text);
+  }
+
+  /** `round` is null if the cluster cannot be read. An Event then has no PodTemplate to refer to. */
+  async #report(round: Round | null, text: string | null): Promise<void> {
     const nowMs = this.#env.clock.nowMs();
     if (text === null) this.#problem = null;
     else if (text !== this.#problem?.text) {
       this.#problem = { text, sinceMs: nowMs, isPosted: false };
       this.#env.log.info("the Managers are not settled", { reason: text });
-    } else if (!this.#problem.isPosted && nowMs - this.#problem.sinceMs >= STUCK_MS) {
+    } else if (round !== null && !this.#problem.isPosted && nowMs - this.#problem.sinceMs >= STUCK_MS) {
       this.#problem.isPosted = true;
       await this.#tell(round, "False", "ManagersWaiting", text);
     }
