@@ -51,7 +51,7 @@ async function readState(namespace: Namespace) {
   const strayKeeper = pods.find(
     ({ metadata, spec }) => metadata.labels?.[COMPONENT] === "keeper" && spec.nodeName && !nodes.has(spec.nodeName),
   );
-  const hasSecret = (await namespace.get("secrets", AUTHORITY_SECRET)) !== null;
+  const hasSecret = (await namespace.get("secrets", CA_SECRET)) !== null;
   const hasMuxKey = trust.muxKeyOf === pin;
   return { pin, generation, strayKeeper, hasSecret, hasMuxKey, nodes: progressOf(pin, pods, nodes) };
 }
@@ -94,7 +94,7 @@ async function checkRotation({ featureLevel }: CaContext, { strayKeeper }: State
 }
 
 const problemsOf = ({ nodes, hasSecret, hasMuxKey }: State): readonly string[] => [
-  ...(hasSecret ? [] : [`the Secret ${AUTHORITY_SECRET} is missing; the keeper's log says why it has no next CA`]),
+  ...(hasSecret ? [] : [`the Secret ${CA_SECRET} is missing; the keeper's log says why it has no next CA`]),
   ...nodes
     .filter(({ behind }) => behind.length > 0)
     .map(({ name, isReady, behind }) =>

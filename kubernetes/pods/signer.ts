@@ -6,7 +6,7 @@ import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
 import { identityPath } from "../../lib/core/identity.js";
 import { factsOf } from "../../lib/runtime/node/tls/ca.js";
 import { CONFLICT, hasStatus, NOT_FOUND } from "../api/api.js";
-import { Reflector } from "../api/reflector.js";
+import { keyOf, Reflector } from "../api/reflector.js";
 import { type ControllerEnv, persist } from "../pause.js";
 import type { ClusterCa } from "./cluster-ca.js";
 import { REQUESTS, type SigningRequest } from "./certificate-request.js";
@@ -28,14 +28,28 @@ const isOpen = ({ status }: SigningRequest): boolean =>
 /** Runs until the signal ends it. Each answer is a change, which leads to the next step. */
 export function signRequests(signer: Signer, signal: AbortSignal, listed: () => void): Promise<void> {
   const { env, namespace } = signer;
-  return new Reflector(env, namespace.api, {
+  const requests: Reflector<SigningRequest, SigningRequest> = new Reflector(env, namespace.api, {
     path: REQUESTS,
     selectors: { fieldSelector: `spec.signerName=${signerOf(namespace.name)}` },
-    read: (request: SigningRequest) => (isOpen(request) ? request : null),
+    read: (request: SigningRequest) => (isOpen(request) || request.status?.certificate ? request : null),
     changed: (_, request) => {
-      if (request !== null) void persist(env, signal, "cannot answer a request", () => answer(signer, request));
+      if (request === null) return;
+      if (isOpen(request)) return void persist(env, signal, "cannot answer a request", () => answer(signer, request));
+      // The attempts end with the request, which Kubernetes deletes after an hour.
+      void persist(env, signal, "cannot annotate a pod", async () => {
+        if (requests.items.has(keyOf(request.metadata))) await annotate(signer, request);
+      });
     },
-  }).run(signal, listed);
+  });
+  return requests.run(signal, listed);
+}
+
+/** Notes for `ca show` that a pod has a certificate of the present CA. A webhook may refuse it, so it comes last. */
+async function annotate({ namespace, authority }: Signer, { spec, status }: SigningRequest): Promise<void> {
+  const ca = authority.trust?.ca;
+  if (ca === undefined || !atob(status?.certificate ?? "").endsWith(ca)) return;
+  const annotations = { [SIGNED_BY]: factsOf(ca).pin };
+  await namespace.patch("pods", boundTo(spec, "pod-name") ?? "", { metadata: { annotations } });
 }
 
 /** Approves a request, or signs one that is approved. An approval by somebody else does not change its identity. */
@@ -65,8 +79,6 @@ async function answer({ env, namespace, clusterCa, nodes }: Signer, { metadata, 
   const publicKey = keyIn(spec.request);
   if (publicKey === null) return refuse("the key is not one of ECDSA on P-256");
   const { certificate, ca } = await clusterCa.issue(identity, publicKey, node.uid);
-  const annotations = { [SIGNED_BY]: factsOf(ca).pin };
-  await namespace.patch("pods", boundTo(spec, "pod-name") ?? "", { metadata: { annotations } });
   await write("status", { certificate: btoa(certificate + ca) });
   env.log.info("signed a certificate", { request: name, identity: identityPath(identity) });
 }

@@ -128,8 +128,8 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
     ready: () => [
       {
         name: "signing",
-        ok: isSigning && authority.problem === null,
-        reason: authority.problem ?? "the CA or the requests have not been read yet",
+        ok: isSigning && clusterCa.problem === null,
+        reason: clusterCa.problem ?? "the CA or the requests have not been read yet",
       },
       { name: "managers", ok: managers.problem === null, reason: managers.problem ?? "" },
       { name: "site", ok: preparation.epoch === managers.servingEpoch, reason: preparation.problem },

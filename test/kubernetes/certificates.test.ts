@@ -4,6 +4,7 @@ import { expect, test } from "vitest";
 import { publicKeyOf, REQUESTS, type SigningRequest } from "../../kubernetes/pods/certificate-request.js";
 import { identityOf, serverNameOf } from "../../kubernetes/pods/identities.js";
 import { NODES } from "../../kubernetes/pods/resources.js";
+import { SIGNED_BY } from "../../kubernetes/pods/trust.js";
 import { identityPath } from "../../lib/core/identity.js";
 import { newKey } from "../../lib/runtime/key-proof.js";
 import { author, siteOperatorScene } from "./site-operator-scene.js";
@@ -53,6 +54,18 @@ test("a node that is named like the hashed name of an older one gets no certific
   const issue = (node?: string) => run(issuerOf(author("ananta:ananta-agent", "some-pod", node))(newKey()));
   await issue(names[0]);
   await expect(issue(names[1])).rejects.toThrow(`node a.example.com has the name ${names[1]} in the site`);
+});
+
+test("a pod that cannot be annotated gets its certificate, and its annotation from a later keeper", async () => {
+  const { server, namespace, advancing, startPod, keeper, startKeeper } = await keeperScene();
+  const marks = () => server.all(namespace.pathOf("pods")).map(({ metadata }) => metadata.annotations?.[SIGNED_BY]);
+  server.breakDown((path) => path.includes("/pods/"));
+  const { clusterId } = await startPod("node1");
+  keeper.abort();
+  expect(marks()).toEqual([undefined]);
+  server.breakDown(() => false);
+  await startKeeper();
+  await advancing(() => expect(marks()).toEqual([clusterId]));
 });
 
 test("a request of a wrong account is denied", async () => {
