@@ -1,8 +1,11 @@
 /** The AddressPools that the values of the chart name. */
 import { z } from "zod";
-import type { ApiObject, ObjectClient } from "../../lib/client/index.js";
+import { type ApiObject, type ObjectClient, operator } from "../../lib/client/index.js";
+import { AnantaError } from "../../lib/core/errors.js";
+import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
 import { processName } from "../../lib/runtime/setting-parts.js";
+import { isRefusal } from "../reconcile/batches.js";
 import { serverNameOf } from "./identities.js";
 import { rangesFor } from "./pool-ranges.js";
 
@@ -59,16 +62,34 @@ const nameOf = ({ metadata }: ApiObject): string => metadata?.name ?? "";
 const isOfChart = ({ metadata }: ApiObject): boolean => metadata?.labels?.[MANAGED_BY] === KEEPER;
 
 /**
+ * Rejects if the Managers would refuse the objects after the deletion of the `former` pools. A dry run cannot delete,
+ * so it gives each pool that would go one address of the discard prefix (RFC 6666) instead.
+ */
+async function checkSuccessors(client: ObjectClient, objects: readonly ApiObject[], former: readonly ApiObject[]) {
+  const all = [...objects];
+  for (const name of former.map(nameOf)) {
+    try {
+      await client.read(operator.checkDelete, { refs: [{ kind: "AddressPool", name }] });
+      all.push({ metadata: { name }, addressPool: { addresses: [`100::${all.length}`] } });
+    } catch (caught) {
+      if (!isRefusal(AnantaError.from(caught))) throw caught;
+    }
+  }
+  await client.change(operator.apply, { objects: all, featureLevel: FEATURE_LEVEL_MAX, dryRun: true });
+}
+
+/**
  * Applies the pools, and deletes those that the chart no longer has. A pool that a Service names cannot be deleted: the
- * others are then applied, and the refusal is thrown. If the new pools are refused, the former ones come back.
+ * others are then applied, and the refusal is thrown. If the new pools are refused, the former ones stay.
  */
 export async function applyPools(client: ObjectClient, pools: ChartPools): Promise<void> {
   const stored = await client.list("AddressPool");
   const former = stored.filter((pool) => isOfChart(pool) && !Object.hasOwn(pools, nameOf(pool)));
+  const objects = poolObjects(pools, stored);
+  if (former.length > 0 && objects.length > 0) await checkSuccessors(client, objects, former);
   // Deletions come first, because their addresses may be in another pool now.
   const deletions = former.map((pool) => client.delete([{ kind: "AddressPool", name: nameOf(pool) }]));
   await Promise.allSettled(deletions);
-  const objects = poolObjects(pools, stored);
   try {
     if (objects.length > 0) await client.apply(objects);
   } catch (caught) {

@@ -1,5 +1,5 @@
 /** Which Service gets which address: pools for namespaces, sharing, MetalLB's annotations, and a new site. */
-import { afterEach, describe, expect, test } from "vitest";
+import { afterEach, describe, expect, test, vi } from "vitest";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
 import { Namespace, type WithData } from "../../kubernetes/pods/namespace.js";
 import { Preparation, prepareSite } from "../../kubernetes/pods/site-upkeep.js";
@@ -302,6 +302,19 @@ test("the chart's pools stay when their successors are refused", async () => {
   await expect(scene.run(prepareSite(scene.operator, [], { next: { addresses: [OWN, "x"] } }))).rejects.toThrow('"x"');
   await scene.create(at("shop/web", { [POOL]: "own" }));
   expect(statuses("web")).toEqual(inForce(OWN));
+});
+
+test.each([
+  ["a typo", "x", '"x"'],
+  ["the range of an operator's pool", FIRST, "public"],
+  ["the range of a former pool that a Service names", OTHER, "kubernetes"],
+])("no pool of the chart is deleted for a successor with %s", async (_, range, hint) => {
+  await start();
+  await scene.run(prepareSite(scene.operator, [OTHER], { own: { addresses: [OWN] } }));
+  await scene.create(at("guest/named", { [POOL]: "kubernetes" }));
+  const deletion = vi.spyOn(scene.operator, "delete");
+  await expect(scene.run(prepareSite(scene.operator, [], { next: { addresses: [OWN, range] } }))).rejects.toThrow(hint);
+  expect(deletion).not.toHaveBeenCalled();
 });
 
 test.each([
