@@ -1,12 +1,12 @@
 /** Facts about certificate files for `ananta certs show`, and the reason why one cannot be used. */
 import type { X509Certificate } from "node:crypto";
 import { readdir, stat } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import { identityPath, parseIdentity, type Identity } from "../../lib/core/identity.js";
 import { nameInOneLine } from "../../lib/runtime/node/tls/certificates.js";
 import { WARNING_PART } from "../status/certificate-expiry.js";
-import { CA_CERTIFICATES, caId, certificatesIn, matches, trustDomainOf } from "./ca.js";
+import { CA_CERTIFICATES, CA_KEY, caId, certificatesIn, matches, trustDomainOf } from "./ca.js";
 import { failed, readIfPresent } from "./files.js";
 
 const DAY_MS = 86_400_000;
@@ -54,14 +54,36 @@ export async function certificateFiles(path: string): Promise<readonly string[]>
   return files;
 }
 
-export async function inspect(path: string, nowMs: number): Promise<readonly CertificateFacts[]> {
+/** An authority in the folder of a CA, which knows of a rotation before the folders of the identities do. */
+interface Origin {
+  readonly path: string;
+  readonly ca: X509Certificate;
+  readonly isSigning: boolean;
+}
+
+export async function originsAmong(files: readonly string[]): Promise<readonly Origin[]> {
+  const origins: Origin[] = [];
+  for (const path of files.filter((file) => basename(file) === CA_CERTIFICATES)) {
+    const key = await readIfPresent(join(dirname(path), CA_KEY));
+    if (key === null) continue;
+    const all = certificatesIn((await readIfPresent(path)) ?? "", path);
+    origins.push(...all.map((ca) => ({ path, ca, isSigning: matches(ca, key) })));
+  }
+  return origins;
+}
+
+export async function inspect(
+  path: string,
+  nowMs: number,
+  origins: readonly Origin[] = [],
+): Promise<readonly CertificateFacts[]> {
   const text = await readIfPresent(path);
   if (text === null) throw new AnantaError("NOT_FOUND", `${path} does not exist`, { path });
   const folder = dirname(path);
   const caBundle = await readIfPresent(join(folder, CA_CERTIFICATES));
   const key = await readIfPresent(path.replace(/\.[^.]*$/, ".key"));
   const trusted = caBundle === null ? null : certificatesIn(caBundle, join(folder, CA_CERTIFICATES));
-  return certificatesIn(text, path).map((certificate) => facts(path, certificate, { nowMs, key, trusted }));
+  return certificatesIn(text, path).map((certificate) => facts(path, certificate, { nowMs, key, trusted, origins }));
 }
 
 const namesOf = ({ subjectAltName = "" }: X509Certificate, prefix: string): readonly string[] =>
@@ -79,7 +101,11 @@ interface InspectContext {
   readonly key: string | null;
   /** Authorities in the same folder, or null. */
   readonly trusted: readonly X509Certificate[] | null;
+  readonly origins: readonly Origin[];
 }
+
+const hasSigned = (ca: X509Certificate, certificate: X509Certificate): boolean =>
+  certificate.checkIssued(ca) && certificate.verify(ca.publicKey);
 
 function facts(path: string, certificate: X509Certificate, context: InspectContext): CertificateFacts {
   const [uri = ""] = namesOf(certificate, "URI:");
@@ -88,7 +114,12 @@ function facts(path: string, certificate: X509Certificate, context: InspectConte
   const daysLeft = Math.floor((endMs - context.nowMs) / DAY_MS);
   const lifetimeMs = endMs - Date.parse(certificate.validFrom);
   const isLate = lifetimeMs > SHORT_LIVED_DAYS * DAY_MS || endMs - context.nowMs < lifetimeMs * WARNING_PART;
-  const problem = problemOf(certificate, identity, context);
+  const origins = context.origins.filter(({ ca }) => trustDomainOf(ca) === identity?.trustDomain);
+  const origin = origins.find(({ ca }) => hasSigned(ca, certificate));
+  const foreign = origins[0] && origin === undefined ? `not signed by a CA in ${origins[0].path}` : "";
+  const problem = problemOf(certificate, identity, context) || foreign;
+  const expiry = daysLeft < EXPIRES_SOON_DAYS && isLate ? "expires soon" : "";
+  const warning = expiry || (origin?.isSigning === false ? "signed by an earlier CA" : "");
   return {
     path,
     identity: certificate.ca ? `ca ${caId(certificate)}` : identity === null ? "" : identityPath(identity),
@@ -102,7 +133,7 @@ function facts(path: string, certificate: X509Certificate, context: InspectConte
     notAfter: new Date(endMs).toISOString(),
     daysLeft,
     problem,
-    warning: problem === "" && daysLeft < EXPIRES_SOON_DAYS && isLate ? "expires soon" : "",
+    warning: problem === "" ? warning : "",
   };
 }
 
@@ -113,6 +144,6 @@ function problemOf(certificate: X509Certificate, identity: Identity | null, cont
   if (certificate.ca) return "";
   if (identity === null) return "names no identity of Ananta";
   if (key !== null && !matches(certificate, key)) return "the key beside it is another one's";
-  const isTrusted = trusted?.some((ca) => certificate.checkIssued(ca) && certificate.verify(ca.publicKey)) ?? true;
+  const isTrusted = trusted?.some((ca) => hasSigned(ca, certificate)) ?? true;
   return isTrusted ? "" : `not signed by a CA in ${CA_CERTIFICATES}`;
 }

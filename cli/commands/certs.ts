@@ -135,17 +135,20 @@ async function create(
 }
 
 async function show(context: Context, given: readonly string[], { output }: { readonly output: Format }) {
-  const { certificateFiles, inspect } = await import("../certs/inspect.js");
+  const { certificateFiles, inspect, originsAmong } = await import("../certs/inspect.js");
   const paths = given.length > 0 ? given : [CA_FOLDER, FOLDER];
   const nowMs = context.shell.env.clock.wallMs();
-  const found: CertificateFacts[] = [];
+  const files: string[] = [];
   for (const path of paths) {
-    const files = await certificateFiles(path).catch((caught: unknown) => {
+    const own = await certificateFiles(path).catch((caught: unknown) => {
       if (given.length > 0) throw caught;
       return []; // folders that this machine need not have
     });
-    for (const file of files) found.push(...(await inspect(file, nowMs)));
+    files.push(...own);
   }
+  const origins = await originsAmong(files);
+  const found: CertificateFacts[] = [];
+  for (const file of files) found.push(...(await inspect(file, nowMs, origins)));
   if (found.length === 0) throw new AnantaError("NOT_FOUND", `no certificates in ${paths.join(", ")}`);
   if (isStructured(output)) {
     context.print(serialize({ apiVersion: API_VERSION, kind: "CertificateList", items: found }, output));

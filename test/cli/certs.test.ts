@@ -81,6 +81,26 @@ describe("ananta certs", () => {
     ]);
   });
 
+  test("shows a certificate that a rotation has missed, by the folder of the CA", async () => {
+    await create("host/old");
+    const first = certificate("ca/ca.crt").serialNumber.slice(0, 8);
+    await certs(`create-ca --rotate --ca ${folder}/ca`);
+    await create("host/new");
+    await certs(`create-ca --ca ${folder}/other`);
+    await certs(`create host/foreign --ca ${folder}/other --out ${folder}/host/foreign`);
+    const remarks = async () => {
+      const { code, out } = await certs(`show ${folder}/host ${folder}/ca -o json`);
+      const { items } = JSON.parse(out) as { items: { identity: string; problem: string; warning: string }[] };
+      return [
+        code,
+        ...items.flatMap((one) => (one.problem || one.warning ? [one.identity, one.problem || one.warning] : [])),
+      ];
+    };
+    expect(await remarks()).toEqual([0, "host/old", "signed by an earlier CA"]);
+    await certs(`remove-ca ${first} --ca ${folder}/ca`);
+    expect(await remarks()).toEqual([3, "host/old", `not signed by a CA in ${folder}/ca/ca.crt`]);
+  });
+
   test("shows the certificates of a folder with keys in *.pem files", async () => {
     await create("host/h1");
     for (const [from, to] of [
