@@ -8,13 +8,13 @@ import { drainIfSpare } from "./host-drain.js";
 import type { LocalServer } from "./local-server.js";
 import { OF_THE_ROUTER } from "./processes.js";
 import { filesToWrite, processesOf, programOf, settingsFileOf } from "./server-files.js";
-import type { Setup } from "./setup.js";
+import { type Setup, writeSetup } from "./setup.js";
 import { installedServer, rolesText, type Dependencies } from "./dependencies.js";
 
 export async function restart(deps: Dependencies): Promise<void> {
   const { setup, record: known } = await installedServer(deps, "restart the processes by hand");
   const record = { ...known, nodeId: setup.startedNodeId };
-  const plan = await planRestart(deps, processesOf(record));
+  const plan = await planRestart(deps, setup, processesOf(record));
   await performRestart(deps, setup, record, plan);
   const roles = [...plan.keys()];
   if (roles.length === processesOf(record).length) deps.say(`${setup.name} serves again.`);
@@ -25,23 +25,23 @@ export async function restart(deps: Dependencies): Promise<void> {
 export type RestartPlan = ReadonlyMap<Role, ReadonlySet<string>>;
 
 /** Rejects if a process would not start again. */
-export async function planRestart(deps: Dependencies, roles: readonly Role[]): Promise<RestartPlan> {
+export async function planRestart(deps: Dependencies, { excused }: Setup, roles: readonly Role[]): Promise<RestartPlan> {
   const plan = new Map<Role, ReadonlySet<string>>();
   for (const role of await wantedRoles(deps, roles)) {
     await checkSettings(deps.server, role);
     const failed = await deps.processes.failedChecks(role);
-    plan.set(role, failed === null ? OF_THE_ROUTER : new Set(failed.keys()));
+    plan.set(role, new Set(excused?.[role] ?? failed?.keys() ?? OF_THE_ROUTER));
   }
   return plan;
 }
 
-/** Brings the units up to date, and restarts one process after the other. */
+/** Stores `setup`, brings the units up to date, and restarts one process after the other. Returns the final setup. */
 export async function performRestart(
   deps: Dependencies,
   setup: Setup,
   record: ServerRecord,
   plan: RestartPlan,
-): Promise<void> {
+): Promise<Setup> {
   const { server, site, processes } = deps;
   const roles = [...plan.keys()];
   const again = async (role: Role): Promise<void> => {
@@ -51,6 +51,8 @@ export async function performRestart(
     await processes.start(role, "restart");
     await processes.untilServing(role, its);
   };
+  const excused = Object.fromEntries([...plan].map(([role, checks]) => [role, [...checks]]));
+  await writeSetup(server, { ...setup, excused: { ...setup.excused, ...excused } });
   await processes.update(await filesToWrite(server, setup, record), roles);
   await again("manager");
   const isDrained = roles.includes("host") && (await drainIfSpare(deps, setup));
@@ -60,6 +62,8 @@ export async function performRestart(
     if (isDrained) await site.undrain(setup.name);
   }
   await again("mux");
+  const left = Object.entries(setup.excused ?? {}).filter(([role]) => !(role in excused));
+  return writeSetup(server, { ...setup, excused: left.length > 0 ? Object.fromEntries(left) : undefined });
 }
 
 /** Leaves out the processes that an administrator has switched off (Debian Policy 9.3.3). */

@@ -43,6 +43,8 @@ const setup = z.object({
   startedNodeId: z.number().int(),
   /** Keys and users of MUX and Host Agent (`sync-keys.ts`). Absent: they share those of the server. */
   roleKeys: z.enum(["switching", "separate", "reverting", "failed"]).optional(),
+  /** Failed checks of each role before a restart that has not succeeded yet. Its repetition excuses only these. */
+  excused: z.partialRecord(z.enum(ROLES), z.array(z.string())).optional(),
   /** Present while `recover` is under way: its epoch, and the servers that it removes. */
   recovery: z.object({ clusterEpoch: z.number().int(), lost: z.array(z.string()).readonly() }).optional(),
 });

@@ -46,7 +46,8 @@ async function sync(deps: Dependencies, isUnattended: boolean): Promise<ExitCode
     if (!roles.some(isKeyedRole)) return said(deps, `${name} has neither a MUX nor a Host Agent.`);
     if (site.heardLevel() < LEVEL_OF.keys) return said(deps, `${name} keeps one key until: ananta cluster upgrade`);
     if (roleKeys === "failed" && isUnattended) return stillShared(deps); // (S2)
-    await planRestart(deps, roles.filter(isKeyedRole)); // a server with wrong settings must not hold up the others
+    // A server with wrong settings must not hold up the others.
+    await planRestart(deps, installed.setup, roles.filter(isKeyedRole));
     if (isUnattended) await untilTurn(deps); // (S1)
   }
   return (await exclusively(server, () => separate(deps))) ? keepInStep(deps, installed.record) : stillShared(deps);
@@ -78,12 +79,12 @@ async function separate(deps: Dependencies): Promise<boolean> {
   const { setup, record: known } = await installedServer(deps, REMEDY);
   if (setup.roleKeys === "separate") return true;
   const record = { ...known, nodeId: setup.startedNodeId };
-  const plan = await planRestart(deps, processesOf(record).filter(isKeyedRole));
+  const plan = await planRestart(deps, setup, processesOf(record).filter(isKeyedRole));
   if (setup.roleKeys !== "reverting") {
     if (setup.roleKeys !== "switching") await site.writeRoleFolders(known);
     try {
-      await performRestart(deps, await writeSetup(server, { ...setup, roleKeys: "switching" }), record, plan); // (S3)
-      await writeSetup(server, { ...setup, roleKeys: "separate" });
+      const switched = await performRestart(deps, { ...setup, roleKeys: "switching" }, record, plan); // (S3)
+      await writeSetup(server, { ...switched, roleKeys: "separate" });
       await deps.processes.pause(SETTLE_MS);
       return true;
     } catch (caught) {
@@ -92,10 +93,10 @@ async function separate(deps: Dependencies): Promise<boolean> {
     }
   }
   const reverting = await writeSetup(server, { ...setup, roleKeys: "reverting" });
-  await performRestart(deps, reverting, record, plan).catch((caught: unknown) =>
-    deps.warn(AnantaError.from(caught).message),
+  const reverted = await performRestart(deps, reverting, record, plan).catch(
+    (caught: unknown) => void deps.warn(AnantaError.from(caught).message),
   );
-  await writeSetup(server, { ...setup, roleKeys: "failed" }); // (S2)
+  await writeSetup(server, { ...(reverted ?? setup), roleKeys: "failed" }); // (S2)
   return false;
 }
 

@@ -33,6 +33,15 @@ may() {
 
 is_masked() { case "$(systemctl is-enabled "$1" 2>/dev/null)" in masked*) ;; *) return 1 ;; esac; }
 
+# True also for a unit that an earlier upgrade has left failing, so that a repetition does not go on without it.
+should_run() {
+  case "$(systemctl is-active "$1")" in
+    active | activating) ;;
+    failed) systemctl --quiet is-enabled "$1" ;;
+    *) return 1 ;;
+  esac
+}
+
 has_unit() { has_systemd && [ -e "/etc/systemd/system/$1" ]; }
 
 # activate FOLDER [OPTION OF cp]: makes a copy of FOLDER the current one, in one step.
@@ -74,7 +83,7 @@ restart_processes() {
     "$ROOT/current/bin/ananta" restart
   else
     for unit in $SERVICES; do
-      if systemctl --quiet is-active "$unit" && ! is_masked "$unit"; then systemctl restart "$unit"; fi
+      if should_run "$unit" && ! is_masked "$unit"; then systemctl restart "$unit"; fi
     done
   fi
 }

@@ -422,8 +422,23 @@ describe("restart", () => {
     expect([code, err]).toEqual([0, expect.stringContaining("cannot be drained")]);
   });
 
+  test.each(["manager", "agent", "mux"])(
+    "fails again while the %s fails a check since its restart",
+    async (program) => {
+      const server = await after(JOIN);
+      const before = stateOf(server);
+      server.failure = (change) => {
+        if (change.includes(`restart ananta-${program}`)) server.notReady = { [program]: { leader: "none is known" } };
+        return null;
+      };
+      expect([(await server.run("restart")).code, (await server.run("restart")).code]).toEqual([1, 1]);
+      Object.assign(server, { failure: () => null, notReady: {} });
+      expect([(await server.run("restart")).code, stateOf(server)]).toEqual([0, before]);
+    },
+  );
+
   test("ends its own drain after a loss of power, or an agent that does not start", async () => {
-    const server = Object.assign(await after(JOIN), { powerFor: 6 });
+    const server = Object.assign(await after(JOIN), { powerFor: 7 });
     await server.run("restart");
     server.boot();
     expect(server.site.drain).not.toBeNull();

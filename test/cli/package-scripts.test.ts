@@ -18,7 +18,8 @@ const SYSTEMCTL = `[ "$1" != --quiet ] || shift
 unit=\${2#ananta-}; unit=state/\${unit%.service}
 case $1 in
   is-enabled) [ ! -L etc/systemd/system/$2 ] || { echo masked; exit 1; }; [ -e $unit-enabled ] ;;
-  is-active) [ -e $unit-active ] ;;
+  is-active) for is in active activating failed inactive; do [ ! -e $unit-$is ] || break; done; echo $is; [ $is = active ] ;;
+  restart) touch $unit-restarted ;;
   enable) touch $unit-enabled ;;
   disable) rm -f $unit-enabled ;;
   start) touch $unit-active ;;
@@ -63,6 +64,13 @@ describe.runIf(process.platform === "linux")("the Debian package", () => {
     file("broken");
     expect([script("prerm", "remove"), state()]).toEqual([1, []]);
     expect([script("postinst", "abort-remove"), state()]).toEqual([0, BEFORE]);
+  });
+
+  test.each(["activating", "failed"])("restarts a site file's unit that a failed upgrade has left %s", (left) => {
+    for (const path of ["etc/ananta/setup.json", "state/manager-active"]) rmSync(join(root, path));
+    for (const name of [`manager-${left}`, "agent-failed"]) file(`state/${name}`);
+    expect(script("postinst", "configure")).toBe(0);
+    expect(state().filter((name) => name.endsWith("restarted"))).toEqual(["manager-restarted", "mux-restarted"]);
   });
 
   test("enables only what its removal has disabled", () => {

@@ -92,6 +92,18 @@ test.each([
   }
 });
 
+test("a check that an interrupted switch has broken is no excuse at the next boot", async () => {
+  const server = await joinedAt(8);
+  server.failure = (change) => {
+    if (change.includes("restart ananta-agent")) server.powerFor = 0;
+    return null;
+  };
+  await server.run(UNATTENDED);
+  Object.assign(server, { failure: () => null, notReady: { agent: { replica: "no access to the key" } } });
+  server.boot();
+  expect([(await server.run(UNATTENDED)).code, identities(server)]).toEqual([3, SHARED]);
+});
+
 test("a removed server gives up", async () => {
   const server = await joinedAt(8);
   server.failure = (change) =>
