@@ -44,6 +44,7 @@ function script(name: string, action: string): number | null {
 }
 
 const state = (): readonly string[] => readdirSync(join(root, "state")).sort();
+const copies = (): readonly string[] => readdirSync(join(root, "usr/lib/ananta")).filter((name) => /^copy/.test(name));
 
 describe.runIf(process.platform === "linux")("the Debian package", () => {
   beforeEach(() => {
@@ -64,6 +65,18 @@ describe.runIf(process.platform === "linux")("the Debian package", () => {
     file("broken");
     expect([script("prerm", "remove"), state()]).toEqual([1, []]);
     expect([script("postinst", "abort-remove"), state()]).toEqual([0, BEFORE]);
+  });
+
+  test("keeps no partial copy on a full disk", () => {
+    const before = copies();
+    file("bin/cp", '/bin/cp "$@"; exit 1');
+    expect([script("postinst", "configure"), copies()]).toEqual([1, before]);
+  });
+
+  test("collects no copies while upgrades fail", () => {
+    file("usr/lib/ananta/package/bin/ananta", '[ "$1" != restart ]');
+    for (let attempt = 0; attempt < 3; attempt++) expect(script("postinst", "configure")).toBe(1);
+    expect(copies()).toHaveLength(2);
   });
 
   test.each(["activating", "failed"])("restarts a site file's unit that a failed upgrade has left %s", (left) => {
