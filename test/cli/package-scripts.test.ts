@@ -67,6 +67,11 @@ describe.runIf(process.platform === "linux")("the Debian package", () => {
     expect([script("postinst", "abort-remove"), state()]).toEqual([0, BEFORE]);
   });
 
+  test.each(["remove", "purge"])("stops the processes in a %s without prerm, as of an unpacked package", (action) => {
+    file("usr/lib/ananta/current/bin/ananta-mux", "touch state/network-is-bare");
+    expect([script("postrm", action), state(), copies()]).toEqual([0, ["network-is-bare"], []]);
+  });
+
   test("keeps no partial copy on a full disk", () => {
     const before = copies();
     file("bin/cp", '/bin/cp "$@"; exit 1');
