@@ -25,7 +25,11 @@ export async function restart(deps: Dependencies): Promise<void> {
 export type RestartPlan = ReadonlyMap<Role, ReadonlySet<string>>;
 
 /** Rejects if a process would not start again. */
-export async function planRestart(deps: Dependencies, { excused }: Setup, roles: readonly Role[]): Promise<RestartPlan> {
+export async function planRestart(
+  deps: Dependencies,
+  { excused }: Setup,
+  roles: readonly Role[],
+): Promise<RestartPlan> {
   const plan = new Map<Role, ReadonlySet<string>>();
   for (const role of await wantedRoles(deps, roles)) {
     await checkSettings(deps.server, role);

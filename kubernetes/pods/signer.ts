@@ -45,8 +45,8 @@ export function signRequests(signer: Signer, signal: AbortSignal, listed: () => 
 }
 
 /** Notes for `ca show` that a pod has a certificate of the present CA. A webhook may refuse it, so it comes last. */
-async function annotate({ namespace, authority }: Signer, { spec, status }: SigningRequest): Promise<void> {
-  const ca = authority.trust?.ca;
+async function annotate({ namespace, clusterCa }: Signer, { spec, status }: SigningRequest): Promise<void> {
+  const ca = clusterCa.trust?.ca;
   if (ca === undefined || !atob(status?.certificate ?? "").endsWith(ca)) return;
   const annotations = { [SIGNED_BY]: factsOf(ca).pin };
   await namespace.patch("pods", boundTo(spec, "pod-name") ?? "", { metadata: { annotations } });

@@ -65,11 +65,13 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
   const joined = joinGroups(single, family, pools);
   const sharedVips = sharedVipsOf(planning, joined, family);
   const settled = new Set(sharedVips.map(({ vip }) => vip.name));
-  const kept = groupBy(sharedVips, ({ keeper }) => keeper);
-  const keeperOf = new Map(sharedVips.flatMap(({ keeper, leavers }) => leavers.map((one) => [one, keeper] as const)));
-  // Those that are served and cannot leave are guests of the keeper.
+  const kept = groupBy(sharedVips, ({ recipient }) => recipient);
+  const recipientOf = new Map(
+    sharedVips.flatMap(({ recipient, leavers }) => leavers.map((one) => [one, recipient] as const)),
+  );
+  // Those that are served and cannot leave are guests of the recipient.
   const hostOf = ({ services }: Sharers) =>
-    services.filter((one) => stays(one) && !isTakenIn(one, family)).flatMap((one) => keeperOf.get(one) ?? [])[0];
+    services.filter((one) => stays(one) && !isTakenIn(one, family)).flatMap((one) => recipientOf.get(one) ?? [])[0];
   const byHost = groupBy(joined, (sharers) => (kept.has(sharers) ? sharers : (hostOf(sharers) ?? sharers)));
   return [...byHost].map(([host, all]): PlannedFrontend => {
     const groups = all.flatMap((sharers) => sharers.groups);
@@ -80,7 +82,7 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
     ];
     // The former Vip of a Service that joins must not let it displace those that have the address.
     const shared = stored().filter((vip) => vip.address === host.address);
-    const leavers = host.services.filter((service) => keeperOf.has(service) && !stays(service));
+    const leavers = host.services.filter((service) => recipientOf.has(service) && !stays(service));
     const placed = host.services.map((service) => (leavers.includes(service) ? { ...service, ingress: [] } : service));
     const input = { family, services: [...placed, ...guests], guests, stored: shared.length > 0 ? shared : stored() };
     const frontend = translate({ ...planning, ...input });

@@ -12,8 +12,8 @@ import type { SiteView, StoredVip } from "./site-view.js";
 
 export interface SharedVip {
   readonly vip: StoredVip;
-  readonly keeper: Sharers;
-  /** Services that have shared the Vip, and lack the keeper's key. They ask for another address, and have none yet. */
+  readonly recipient: Sharers;
+  /** Services that have shared the Vip, and lack the recipient's key. They ask for another address, and have none yet. */
   readonly leavers: readonly Service[];
 }
 
@@ -56,13 +56,13 @@ export function sharedVipsOf(planning: Planning, joined: readonly Sharers[], fam
     // The status of a Service is written after its Vip.
     const isNew = holder.services.length > 0 && hasNoOther(holder) && served[0]?.sharers !== holder;
     const heir = holder.address === vip.address || isNew ? null : (wanting[0] ?? others.find(isContent) ?? others[0]);
-    const keeper = (wanting.find(hasKey) ?? heir)?.sharers ?? holder;
-    const key = keeper.services.map(keyOfSharing)[0] ?? null;
+    const recipient = (wanting.find(hasKey) ?? heir)?.sharers ?? holder;
+    const key = recipient.services.map(keyOfSharing)[0] ?? null;
     const leftOut = all.filter((one) => isLeftOut(one.service, family) && !hasKey(one) && hasNoOther(one.sharers));
     const leavers = [...others, ...leftOut].filter(
-      (one) => one.sharers !== keeper && (!key || keyOfSharing(one.service) !== key),
+      (one) => one.sharers !== recipient && (!key || keyOfSharing(one.service) !== key),
     );
-    return { vip, keeper, leavers: leavers.map(({ service }) => service) };
+    return { vip, recipient, leavers: leavers.map(({ service }) => service) };
   });
 }
 

@@ -106,5 +106,18 @@ export async function siteOperatorScene(server = new FakeApi()) {
   const trust = () => readTrust(server.all<WithData>(namespace.pathOf("configmaps"))[0]?.data)!;
   const siteOperator = await startSiteOperator();
   const clusterCa = (): ClusterCa => latest;
-  return { world, env, server, namespace, advancing, run, issuerOf, siteOperator, startSiteOperator, startPod, trust, clusterCa };
+  return {
+    world,
+    env,
+    server,
+    namespace,
+    advancing,
+    run,
+    issuerOf,
+    siteOperator,
+    startSiteOperator,
+    startPod,
+    trust,
+    clusterCa,
+  };
 }
