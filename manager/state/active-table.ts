@@ -11,7 +11,7 @@ import type { ActiveTerm, CommandRunFacts } from "../../lib/dataplane/member-fac
 
 export interface ActiveRecord extends ActiveTerm {
   readonly poolId: PoolId;
-  /** Host that ran the member when the epoch began, or one of its carriers. */
+  /** Host that ran the member when the epoch began. For an agentless member: its own host, else one of its carriers. */
   readonly hostId: HostId;
   /** Duration in ms of the longest lease that this member or its predecessor may still hold. Absent: `LEASE_MS`. */
   readonly longestLeaseMs?: number;

@@ -36,8 +36,9 @@ export function settleActive(state: State, poolId: PoolId, index: LogIndex): voi
   // A member that has moved needs a new epoch, too: its former host may still have the lease.
   const hosts = before === null ? [] : hostsOf(state, poolId, before.dipId);
   const hasMoved = before !== null && hosts.length > 0 && !hosts.includes(before.hostId);
-  // Carriers hold no lease, so an agentless member keeps its term when its carriers change.
-  if (hasMoved && state.agentlessPools.has(poolId) && state.dips.must(before.dipId).carriers?.size)
+  // Carriers hold no lease, so an agentless member keeps its term when its carriers change or it gets its own host.
+  const dip = before && state.agentlessPools.has(poolId) ? state.dips.get(before.dipId) : null;
+  if (before && dip?.carriers?.size && (hasMoved || dip.hostId !== null))
     state.actives.put({ ...before, hostId: hosts[0]! });
   const moved = hasMoved && state.actives.get(poolId)?.hostId === before.hostId ? before.dipId : null;
   const dipId = successorIn(poolItem(state, pool, specInUse(pool))) ?? moved;

@@ -169,6 +169,18 @@ test("the term of an active member outlasts its carriers, and a handover waits f
   expectSameAfterRestore(site);
 });
 
+test("an active member that gets its own agent keeps its term, and that host is recorded for it", () => {
+  const site = newSite();
+  site.configure(poolOf([agentless(A), agentless(B)], { singleActive: "available" }), WEB);
+  const active = () => site.machine.activeMember(itemOf(site).poolId);
+  addServer(site, "a", A);
+  const onOwnHost = { epoch: 1, dipId: site.dipId(A), hostId: site.machine.hostByName("a")!.hostId };
+  expect(active()).toMatchObject(onOwnHost);
+  site.configure(pool("web", [A, B], { spec: { singleActive: "available" } }));
+  expect(active()).toMatchObject(onOwnHost);
+  expect(active()?.handover).toBeUndefined();
+});
+
 test("what needs an agent is refused, whichever object comes first", () => {
   const site = newSite();
   const carried = (spec: Partial<BackendPoolSpec> = {}) => poolOf([agentless(A)], spec);
