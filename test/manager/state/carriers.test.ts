@@ -181,6 +181,17 @@ test("an active member that gets its own agent keeps its term, and that host is 
   expect(active()?.handover).toBeUndefined();
 });
 
+test("a backend that is declared with an identity is a new one, which does not inherit the carriers", () => {
+  const site = newSite();
+  site.configure(poolOf([agentless(A)], { probe: HEALTH_CHECK }), WEB);
+  for (const host of ["s1", "s2"]) report(site, host, A, true);
+  const dips = [{ tenant: "default", address: ip(A), locator: ip("10.0.0.9"), identity: "vm" }];
+  site.ok("host-registered", { kind: "register-host", name: "hypervisor", bootId: "1", heldRanges: [], dips });
+  expect(itemOf(site).members.map(({ dipId }) => dipId)).toEqual([site.dipId(A)]);
+  report(site, "hypervisor", A, true);
+  expect(serving(site)).toEqual([`${A}@hypervisor`]);
+});
+
 test("what needs an agent is refused, whichever object comes first", () => {
   const site = newSite();
   const carried = (spec: Partial<BackendPoolSpec> = {}) => poolOf([agentless(A)], spec);
