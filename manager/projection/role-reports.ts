@@ -24,7 +24,7 @@ export function roleCommands(
     const [poolId, dipId] = [run.poolId as PoolId, run.dipId as DipId];
     const role = MEMBER_ROLES.find((one) => one === run.role);
     if (role === undefined || state.activeMember(poolId) === null) return [];
-    if (!isNewRun(state.lastRun(poolId, dipId), host.incarnation, number)) return [];
+    if (!isNewRun(state.lastRun(poolId, dipId), { ...host, number })) return [];
     return { poolId, dipId, number, role, epoch, command: printable(command), reason: printable(reason), durationMs };
   });
   const ends = poolTerms(released, "health.released").flatMap(({ poolId, epoch }) => {

@@ -31,7 +31,8 @@ export interface Handover {
 /** The latest run of one of the pool's `commands` for a member. */
 export interface CommandRun extends CommandRunFacts {
   readonly dipId: DipId;
-  /** Incarnation of the host that reported the run. Run numbers restart with each incarnation. */
+  /** Host that reported the run, and its incarnation. Run numbers restart when either changes. */
+  readonly hostId: HostId;
   readonly incarnation: number;
 }
 

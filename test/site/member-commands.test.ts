@@ -114,6 +114,20 @@ it("a demotion that hangs delays the promotion until its timeout, and is repeate
   expect([made.dbs.db(1).isPrimary, (await made.dbs.ananta("pool health db")).code]).toEqual([false, 0]);
 });
 
+it("the runs of a rebuilt server count, although it numbers them from 1 again", async () => {
+  await start("available");
+  const { dbs } = made;
+  for (const n of [2, 1, 2, 1]) expect((await dbs.ananta(`pool switch db host-${n}`)).code).toBe(0);
+  dbs.site.killHost(2);
+  await dbs.site.advance(30_000);
+  for (const words of ["host fence host-2 --reason rebuilt", "host remove host-2"])
+    expect(await dbs.ananta(words)).toMatchObject({ code: 0 });
+  await dbs.site.bootHost(2);
+  await dbs.site.advance(10_000);
+  expect(await dbs.ananta("pool switch db host-2")).toMatchObject({ code: 0 });
+  expect(await health()).toMatch(/host-2 +up +active, epoch 6; command up succeeded/);
+});
+
 it("a switch during a promotion ends it, and demotes that member first", async () => {
   await start("available");
   made.behaviour.set("2 up", { ms: 20_000 }).set("2 down", { ms: 2_000 });

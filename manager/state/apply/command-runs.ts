@@ -20,8 +20,8 @@ const RUN = field.record({
 });
 
 /** Hosts repeat their latest runs, and number them anew in each incarnation. */
-export const isNewRun = (last: CommandRun | undefined, incarnation: number, number: number): boolean =>
-  last === undefined || last.incarnation !== incarnation || last.number < number;
+export const isNewRun = (last: CommandRun | undefined, run: Pick<CommandRun, "hostId" | "incarnation" | "number">) =>
+  last === undefined || last.hostId !== run.hostId || last.incarnation !== run.incarnation || last.number < run.number;
 
 /** Runs of other hosts' members, and of pools without an active member, are ignored. */
 export const REPORT_RUNS = defineCommand({
@@ -41,8 +41,9 @@ export const REPORT_RUNS = defineCommand({
       if (pool === null || actives.get(poolId) === null || dip?.hostId !== hostId || !isInPool(run)) continue;
       const before = actives.runsOf(poolId);
       const last = before.find(({ dipId }) => dipId === run.dipId);
-      if (!isNewRun(last, incarnation, run.number)) continue;
-      actives.putRuns(poolId, [...before.filter((one) => one !== last && isInPool(one)), { ...run, incarnation }]);
+      const next = { ...run, hostId, incarnation };
+      if (!isNewRun(last, next)) continue;
+      actives.putRuns(poolId, [...before.filter((one) => one !== last && isInPool(one)), next]);
       recorded.push({
         ...run,
         pool: pool.ref,
