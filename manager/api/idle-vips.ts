@@ -24,8 +24,10 @@ export function* idleVips(
     const texts = (isOn ? (vip.active?.rules ?? []) : []).flatMap(({ pool: name }) => {
       const pool = state.object({ kind: "BackendPool", tenant: vip.ref.tenant, name });
       if (pool === null || !isPool(pool)) return [];
-      if (!faults.has(pool))
-        faults.set(pool, restoreWaitText(state, pool.poolId) ?? faultOf(pool, state) ?? carrierText(pool, state));
+      if (!faults.has(pool)) {
+        const fault = restoreWaitText(state, pool.poolId) ?? faultOf(pool, state);
+        faults.set(pool, fault ?? leaseWaitText(pool, state) ?? carrierText(pool, state));
+      }
       return faults.get(pool) ?? [];
     });
     yield texts[0] === undefined ? null : `VIP ${vip.ref.tenant}/${vip.ref.name}: ${texts[0]}`;
@@ -39,6 +41,11 @@ export function restoreWaitText(state: StateMachine, poolId: PoolId): string | n
   const names = pool.missing.map((id) => state.host(id)?.name ?? String(id)).join(", ");
   const remedy = "if a host is off for good: ananta host fence NAME --reason TEXT";
   return `pool ${pool.ref.name} is fenced, and waits up to 2 minutes after the restore for ${names}; ${remedy}`;
+}
+
+function leaseWaitText({ poolId, ref }: PoolObject, state: StateMachine): string | null {
+  if (state.restoredPool(poolId)?.isWaiting !== true) return null;
+  return `pool ${ref.name} is fenced, and waits after the restore until earlier leases have expired`;
 }
 
 function carrierText(pool: PoolObject, state: StateMachine): string | null {

@@ -315,6 +315,16 @@ it("a fenced pool serves after two minutes without a host, which then cannot tak
   expect(await writtenDuring(() => dbs.site.bootHost(2).then(() => dbs.site.advance(3_000)))).toEqual(["db1"]);
 });
 
+it("the status says that a fenced pool waits for earlier leases to expire", async () => {
+  const backup = await start("fenced", FEATURE_LEVEL_MAX, { probe: PORT_CHECK, leaseSeconds: 30 });
+  await restore(dbs.site, backup);
+  await dbs.site.advance(15_000);
+  const { out } = await dbs.ananta("status");
+  expect(out.replace(/\s+/g, " ")).toContain("pool db is fenced, and waits after the restore until earlier leases");
+  await expectAfter(25_000, "db1");
+  expect((await dbs.ananta("status")).out).not.toContain("is fenced");
+});
+
 it("a fenced pool waits for the lease of a successor that is no member in the backup", async () => {
   dbs = await DatabaseSite.start("new member", { muxes: 2 });
   const pool = { singleActive: "fenced", probe: PORT_CHECK };
