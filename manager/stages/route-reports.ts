@@ -5,9 +5,12 @@
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { CommandResult } from "../state/commands/results.js";
+import { COMMAND_BYTES_MAX } from "./readable-command.js";
 
 /** Time in ms from the first report to the command. Hosts compare their routes once a second. */
 const GATHER_MS = 2_000;
+/** Size of the reports as JSON at which they are committed early. The other half is a margin for the last report. */
+const GATHER_BYTES = COMMAND_BYTES_MAX / 2;
 
 type Reply = (result: CommandResult) => void;
 type Propose = (command: CommandOf<"report-routes">, reply: Reply) => void;
@@ -16,6 +19,7 @@ export class RouteReports {
   readonly #clock: Clock;
   readonly #propose: Propose;
   #waiting: { readonly report: CommandOf<"report-unrouted">; readonly reply: Reply }[] = [];
+  #waitingBytes = 0;
   #timer: Timer | null = null;
 
   /** `propose` refuses the command if this replica does not lead. */
@@ -26,13 +30,15 @@ export class RouteReports {
 
   take(report: CommandOf<"report-unrouted">, reply: Reply): void {
     this.#waiting.push({ report, reply });
-    this.#timer ??= this.#clock.setTimer(GATHER_MS, () => this.flush());
+    this.#waitingBytes += JSON.stringify(report).length;
+    if (this.#waitingBytes >= GATHER_BYTES) this.flush();
+    else this.#timer ??= this.#clock.setTimer(GATHER_MS, () => this.flush());
   }
 
   flush(): void {
     const waiting = this.#waiting;
     this.#timer?.cancel();
-    [this.#waiting, this.#timer] = [[], null];
+    [this.#waiting, this.#waitingBytes, this.#timer] = [[], 0, null];
     if (waiting.length === 0) return;
     const hosts = waiting.map(({ report: { name, incarnation, subnets } }) => ({ name, incarnation, subnets }));
     this.#propose({ kind: "report-routes", hosts }, (result) => {
