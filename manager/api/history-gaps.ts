@@ -24,6 +24,8 @@ const ANSWER_MS = 3_000;
 export class HistoryGaps {
   readonly #replica: ReplicaView;
   #timer: Timer | null = null;
+  /** True if `consider` was called since the latest attempt began. That attempt does not see newer gaps. */
+  #mayHaveNewGap = false;
   #isStopped = false;
 
   constructor(replica: ReplicaView) {
@@ -33,10 +35,12 @@ export class HistoryGaps {
   /** Called when there may be a new gap. */
   consider(): void {
     if (this.#isStopped || (this.#replica.changes()?.gaps().length ?? 0) === 0) return;
+    this.#mayHaveNewGap = true;
     this.#timer ??= this.#replica.env.clock.setTimer(RETRY_MS, () => {
+      this.#mayHaveNewGap = false;
       void this.#fillAll().then((isDone) => {
         this.#timer = null;
-        if (!isDone) this.consider();
+        if (!isDone || this.#mayHaveNewGap) this.consider();
       });
     });
   }

@@ -2,7 +2,9 @@
 import { MemoryLevel } from "memory-level";
 import { describe, expect, test } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
+import { HistoryGaps } from "../../../manager/api/history-gaps.js";
 import { AUDIT_SETTINGS, ChangeHistory, type AuditSettings } from "../../../manager/history/change-history.js";
+import type { ReplicaView } from "../../../manager/replica-view.js";
 import type { SubmittedCommand } from "../../../manager/state/commands/commands.js";
 import type { CommandResult } from "../../../manager/state/commands/results.js";
 import type { Disk, Store } from "../../../lib/runtime/env.js";
@@ -210,4 +212,25 @@ describe("a full history", () => {
     expect(await indexes(machine, history)).toEqual([14, 13, 12, 1]);
     await history.stop();
   });
+});
+
+test("a gap that arises while another one is being filled is filled, too", async () => {
+  const machine = new Machine();
+  const history = await machine.start();
+  const call = () => {
+    history.restored(at(90));
+    gaps.consider();
+    return Promise.resolve({ index: 100, gaps: [], nextPage: "", changes: [] });
+  };
+  const gaps: HistoryGaps = new HistoryGaps({
+    env: { clock: machine.time.clock, network: { connect: () => ({ call, close: () => undefined }) } },
+    config: { nodeId: 1 },
+    members: () => [{ nodeId: 1 }, { nodeId: 2 }],
+    changes: () => history,
+  } as unknown as ReplicaView);
+  history.restored(at(50));
+  gaps.consider();
+  for (let seconds = 0; seconds < 30; seconds++) await machine.time.time.advance(1_000);
+  expect(history.gaps()).toEqual([]);
+  await history.stop();
 });
