@@ -29,6 +29,26 @@ async function begin(user?: string): Promise<EverydaySite> {
 
 const specOf = async (pool: string) => (JSON.parse(await made.ok(`get pool ${pool} -o json`)) as { spec: object }).spec;
 
+test("a capture that runs only on hosts shares its name with no other one, whichever comes first", async () => {
+  const { run, ok } = await begin();
+  await ok(`${EXPOSE} --agentless`);
+  await ok("pool add api 10.0.0.11");
+  const [onHosts, withMuxes] = [`--dip ${A}`, "--dip 10.0.0.11"];
+  for (const [at, [first, second]] of [
+    [onHosts, `--dip ${B}`],
+    [onHosts, withMuxes],
+    [withMuxes, onHosts],
+  ].entries()) {
+    await ok(`capture start ${first} --name c${at}`);
+    expect(await run(`capture start ${second} --name c${at}`)).toMatchObject({
+      code: 1,
+      out: "",
+      err: expect.stringContaining(`capture "c${at}" takes other packets`) as string,
+    });
+    await ok(`capture stop c${at}`);
+  }
+});
+
 test("expose offers carriers with their price, and uses them only on request", async () => {
   const { run, ok } = await begin();
   const plain = await run(EXPOSE);

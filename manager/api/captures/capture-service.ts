@@ -39,19 +39,18 @@ export const startCapture: OperatorHandlers["startCapture"] = async (parts, requ
     trigger,
     packetBytes,
   };
-  await refuseNameOfOther(parts, start, places);
+  await refuseNameOfOther(parts, start);
   // The audit record comes first, so that no capture runs unrecorded if this replica fails now.
   await recordAction(parts.replica, call, { action: "captured", subject });
   return ask(parts, places, { start });
 };
 
-/** Refuses the name of another subject's capture. Asks the MUXes, because a host knows only its own captures. */
+/** Refuses the name of another subject's capture. Asks all MUXes and hosts, because some captures run on no MUX. */
 async function refuseNameOfOther(
   parts: Parts,
   { name, about }: { readonly name: string; readonly about: string },
-  { muxes }: Places,
 ): Promise<void> {
-  const answers = await askPlaces(parts, { muxes, hosts: [] }, { list: true });
+  const answers = await askPlaces(parts, allPlaces(parts), { list: true });
   const known = [...answers.values()].flatMap(({ captures }) => captures ?? []);
   if (known.some((other) => other.name === name && other.about !== about))
     throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
