@@ -1,5 +1,5 @@
 /** Connection settings for the Managers. Precedence: flag, environment, credential or joined server, default. */
-import { type Command, Option } from "commander";
+import { Command, Option } from "commander";
 import { isEndpoint } from "../lib/client/endpoints.js";
 import { given as onlyGiven } from "../lib/core/present.js";
 import { readCredential } from "../lib/runtime/node/tls/credential-file.js";
@@ -44,6 +44,14 @@ export function addConnectionOptions(program: Command): Command {
     .option("--certificate-file <path>", "other place of node.crt (ANANTA_CERTIFICATE_FILE)")
     .option("--key-file <path>", "other place of node.key (ANANTA_KEY_FILE)")
     .option("--ca-file <path>", "other place of ca.crt (ANANTA_CA_FILE)");
+}
+
+/** Options with which another command reaches the same Managers as the same caller. */
+export function connectionWords(options: ConnectionOptions): readonly string[] {
+  return addConnectionOptions(new Command()).options.flatMap((option) => {
+    const value = options[option.attributeName() as keyof ConnectionOptions];
+    return value === undefined ? [] : [`--${option.name()}`, value];
+  });
 }
 
 /** Throws `UsageError` for an unknown mode. */

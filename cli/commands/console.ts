@@ -1,8 +1,7 @@
 /** `ananta console`: shows the site in a browser on this machine (docs/reference/diagnostics.md). */
 import { Command } from "commander";
 import { hex } from "../../lib/core/hex.js";
-import { environmentName } from "../../lib/runtime/settings.js";
-import type { ConnectionOptions } from "../connection.js";
+import { type ConnectionOptions, connectionWords } from "../connection.js";
 import { isFormCommand, runForm, type RunCommand } from "../console/form-commands.js";
 import { SiteFacts } from "../console/site-facts.js";
 import { readRecentFlows, readVipPage } from "../console/vip-page.js";
@@ -26,7 +25,7 @@ async function serve(context: Context, command: Command, run: RunCommand) {
   const token = hex(shell.env.entropy(16));
   const client = context.client(command);
   const facts = new SiteFacts(client);
-  const formShell = { ...shell, variables: { ...shell.variables, ...connectionVariables(command) } };
+  const connection = connectionWords(command.optsWithGlobals<ConnectionOptions>());
   const answers: Readonly<Record<string, (body: unknown) => Promise<unknown>>> = {
     "/api/cluster": facts.cluster,
     "/api/vips": facts.vips,
@@ -41,7 +40,7 @@ async function serve(context: Context, command: Command, run: RunCommand) {
     folder: ownPackage().folder,
     answer: (path, body) =>
       isFormCommand(path)
-        ? runForm(path, body, formShell, run)
+        ? runForm(path, body, shell, (words, formShell) => run([...connection, ...words], formShell))
         : Object.hasOwn(answers, path)
           ? answers[path]!(body) // checked by hasOwn
           : Promise.resolve(undefined),
@@ -55,13 +54,4 @@ async function serve(context: Context, command: Command, run: RunCommand) {
   });
   await server.stop();
   return EXIT.ok;
-}
-
-/** The connection options as environment variables, for the commands that forms run. */
-function connectionVariables(command: Command): Readonly<Record<string, string>> {
-  const options = command.optsWithGlobals<ConnectionOptions>();
-  const names = ["endpoints", "timeout", "tls", "certificates", "certificateFile", "keyFile", "caFile"] as const;
-  return Object.fromEntries(
-    names.flatMap((name) => (options[name] === undefined ? [] : [[environmentName(name), options[name]]])),
-  );
 }

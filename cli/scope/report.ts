@@ -4,7 +4,7 @@
  * have recorded.
  */
 import type { Context } from "../context.js";
-import type { ConnectionOptions } from "../connection.js";
+import { type ConnectionOptions, connectionWords } from "../connection.js";
 import { expectNoFile, writeNewFile } from "../terminal/new-file.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { ServiceFacts } from "./facts.js";
@@ -104,19 +104,4 @@ function healthHistory({ members }: ServiceFacts, now: Date): string {
     }),
   );
   return lines.length === 0 ? "no health check of a member has changed its result\n" : lines.sort().join("");
-}
-
-/** Options with which another command reaches the same Managers. */
-export function connectionWords(options: ConnectionOptions): readonly string[] {
-  const { endpoints, timeout, certificates, tls, certificateFile, keyFile, caFile } = options;
-  const given = {
-    endpoints,
-    timeout,
-    certificates,
-    tls,
-    "certificate-file": certificateFile,
-    "key-file": keyFile,
-    "ca-file": caFile,
-  };
-  return Object.entries(given).flatMap(([name, value]) => (value === undefined ? [] : [`--${name}`, value]));
 }

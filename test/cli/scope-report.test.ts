@@ -85,6 +85,32 @@ test("the archive replaces no file and no folder", async () => {
   expect(existsSync(join(folder, "report.zip"))).toBe(true);
 });
 
+test("the commands of a report use the credential of the test", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "ananta-report-"));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const { clock } = new VirtualWorld({ seed: testSeed("credential") }).env("desk");
+  const commands: string[] = [];
+  const context = {
+    shell: { env: { clock, disk: createNodeDisk(folder) }, version: "test" },
+    progress: { show: () => undefined },
+    outputOf: (words: readonly string[]) => Promise.resolve(String(commands.push(words.join(" ")))),
+    notify: () => undefined,
+  } as unknown as Context;
+  const facts = {
+    vip: null,
+    notAnnounced: "",
+    ports: [],
+    rule: "",
+    pool: "",
+    members: [],
+    isAllDown: false,
+    leftOut: 0,
+  };
+  const reported = { command: "scope tcp web 80", text: "L4 OK", json: "{}", facts, flows: [] };
+  await writeReport(context, "report.zip", reported, { credential: "anna.json" });
+  expect(commands).toContain("--credential anna.json status");
+});
+
 test("the capture has the packets of the machine that runs the test, which is another one on the built-in network", async () => {
   const { clock } = new VirtualWorld({ seed: testSeed("capture") }).env("desk");
   const commands: string[] = [];
