@@ -55,7 +55,7 @@ export async function checkOwnMembership(
 }
 
 export function wholeNumber(text: string, most: number, where: string, least = 1): number {
-  const value = /^[0-9]{1,5}$/.test(text) ? Number(text) : -1;
+  const value = /^[0-9]+$/.test(text) ? Number(text) : -1;
   if (value >= least && value <= most) return value;
   throw new UsageError(`${where}: "${text}" is not a number from ${least} to ${most}`);
 }

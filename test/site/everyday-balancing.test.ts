@@ -59,6 +59,13 @@ describe("expose", () => {
     expect(await ok(`flow explain tcp 192.0.2.1:9 ${VIP}:80`)).toContain(", or a member with fewer connections\n");
   });
 
+  test("accepts the highest limit of connections", async () => {
+    const { ok, run } = await begin("highest limit");
+    await ok(`${EXPOSE} --max-connections 1000000`);
+    expect(await specOf()).toMatchObject({ members: [{ maxConnections: 1_000_000 }, {}] });
+    expect((await run(`${EXPOSE} --max-connections 1000001`)).code).toBe(2);
+  });
+
   test("changes only what it names", async () => {
     const { ok } = await begin("options");
     await ok(`${EXPOSE} --balance hash --no-redispatch --slow-start 1m --max-connections 5`);
