@@ -3,14 +3,14 @@ import type { Command } from "commander";
 import { cluster } from "../../lib/client/methods.js";
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import { writeSnapshotFile, type SnapshotFileFacts } from "../../manager/raft/index.js";
-import type { Clock, MessageStream } from "../../lib/runtime/env.js";
+import type { Clock, SubscribedStream } from "../../lib/runtime/env.js";
 import type { Context } from "../context.js";
 import { isInterrupted, untilInterrupted } from "../terminal/interruption.js";
 
 /** Errors after which the next endpoint may succeed. */
 const ANOTHER_MAY_ANSWER: ReadonlySet<ErrorCode> = new Set(["UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED"]);
 
-type Parts = MessageStream<never, { readonly data: Uint8Array; readonly doubts?: readonly string[] }>;
+type Parts = SubscribedStream<{ readonly data: Uint8Array; readonly doubts?: readonly string[] }>;
 
 /** Saves the state to a new file. Asks one replica after the other until one answers. */
 export async function downloadSnapshot(
@@ -65,8 +65,8 @@ interface Patience {
 }
 
 /** Yields the data of each message. Throws DEADLINE_EXCEEDED when the next message does not arrive in time. */
-async function* partsOf(
-  stream: Parts,
+export async function* partsOf(
+  stream: Pick<Parts, "listen" | "setPaused">,
   { clock, endpoint, firstPartMs, nextPartMs }: Patience,
   warn: (doubt: string) => void,
 ): AsyncIterable<Uint8Array> {
@@ -78,6 +78,7 @@ async function* partsOf(
     message: ({ data, doubts = [] }) => {
       for (const doubt of doubts) warn(doubt);
       waiting.push(new Uint8Array(data)); // decoded bytes are a view of a buffer that is reused
+      stream.setPaused(true); // otherwise a slow disk would leave the whole snapshot in memory
       wake();
     },
     closed: (error) => {
@@ -95,6 +96,7 @@ async function* partsOf(
     const over = end as { readonly error: AnantaError | null } | null;
     if (over?.error) throw over.error;
     if (over !== null) return;
+    stream.setPaused(false);
     await new Promise<void>((resolve, reject) => {
       const timer = clock.setTimer(waitMs, () => {
         const seconds = Math.round(waitMs / 100) / 10;

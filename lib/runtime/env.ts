@@ -112,6 +112,12 @@ export interface ServedStream<Out, In> extends MessageStream<Out, In> {
   setPaused(isPaused: boolean): void;
 }
 
+/** Calling end of a server-streaming call. */
+export interface SubscribedStream<In> extends MessageStream<never, In> {
+  /** Stops or continues reading, after `listen`. While paused, flow control soon blocks the server. */
+  setPaused(isPaused: boolean): void;
+}
+
 export interface StreamListener<In> {
   message(message: In): void;
   /**
@@ -271,7 +277,7 @@ export interface Channel {
   /** Opens a stream, which can be used immediately. An unreachable peer closes it (`facts.refused` as above). */
   open<Request, Response>(method: Method<Request, Response>): MessageStream<Request, Response>;
   /** Opens a server-streaming call. */
-  subscribe<Request, Response>(method: Method<Request, Response>, request: Request): MessageStream<never, Response>;
+  subscribe<Request, Response>(method: Method<Request, Response>, request: Request): SubscribedStream<Response>;
   /**
    * Connects now if not connected, so that the first stream does not wait for a handshake. The result is not reported.
    */

@@ -1,11 +1,14 @@
 /** `ananta cluster add | promote | remove`: output when a change of the members is not possible yet, or half done. */
 import { describe, expect, test } from "vitest";
+import { partsOf } from "../../cli/snapshot/snapshot-download.js";
 import { EXIT } from "../../cli/terminal/exit-codes.js";
 import { untilInterrupted } from "../../cli/terminal/interruption.js";
 import { OUTPUT_LOST } from "../../cli/terminal/shell.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { cluster, operator } from "../../lib/client/methods.js";
+import type { StreamListener } from "../../lib/runtime/env.js";
+import { VirtualWorld } from "../kit/virtual-world.js";
 import { CliSite } from "./cli-site.js";
 
 const ONLY_MANAGERS = { managers: 3, muxes: 0, hosts: [] };
@@ -173,6 +176,29 @@ describe("ananta cluster snapshot save", () => {
     expect(run.err).toBe("error: interrupted; no file was written (CANCELLED)\n");
     expect(site.world.nowMs - startMs).toBeLessThan(500);
     expect(site.world.disk("desk").filePaths).toEqual([]);
+  });
+
+  test("reads the next part only when the disk has taken the previous one", async () => {
+    const world = new VirtualWorld({ seed: 1 });
+    const { clock } = world.env("desk");
+    let [sent, isPaused] = [0, false];
+    const listen = (listener: StreamListener<{ data: Uint8Array }>): void =>
+      void clock.setTimer(1, () => {
+        if (sent === 100) return listener.closed(null);
+        if (!isPaused) listener.message({ data: Uint8Array.of(sent++) });
+        listen(listener);
+      });
+    const stream = { listen, setPaused: (value: boolean) => (isPaused = value) };
+    const patience = { clock, endpoint: "manager-1", firstPartMs: 10, nextPartMs: 10 };
+    const unwritten: number[] = [];
+    const write = async (): Promise<void> => {
+      for await (const [number] of partsOf(stream, patience, () => undefined)) {
+        await new Promise<void>((resolve) => clock.setTimer(20, resolve));
+        unwritten.push(sent - number!);
+      }
+    };
+    await world.run(write());
+    expect([unwritten.length, Math.max(...unwritten)]).toEqual([100, 1]);
   });
 
   test("goes on if only the output is lost", async () => {

@@ -2,7 +2,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Random } from "../../lib/core/random.js";
 import { BACKOFF } from "../../lib/core/retry.js";
-import type { Channel, ConnectOptions, MessageStream, Method } from "../../lib/runtime/env.js";
+import type { Channel, ConnectOptions, MessageStream, Method, SubscribedStream } from "../../lib/runtime/env.js";
 import { decodeMessage, encodeMessage } from "../../lib/runtime/serving.js";
 import {
   CLIENT,
@@ -78,7 +78,7 @@ export class FakeChannel implements Channel, Endpoint {
     return this.#start(method, "stream", null);
   }
 
-  subscribe<Request, Response>(method: Method<Request, Response>, request: Request): MessageStream<never, Response> {
+  subscribe<Request, Response>(method: Method<Request, Response>, request: Request): SubscribedStream<Response> {
     const stream = this.#start(method, "stream", null);
     stream.send(request);
     stream.halfClose();
@@ -170,6 +170,8 @@ export class FakeChannel implements Channel, Endpoint {
   }
 }
 
+type StreamFrame = Exclude<Frame, { kind: "open" | "fin" }>;
+
 class ClientStream<Out, In> extends StreamEnd<Out, In> {
   readonly peer: string;
   readonly #channel: FakeChannel;
@@ -182,6 +184,9 @@ class ClientStream<Out, In> extends StreamEnd<Out, In> {
   #wire: ((frame: Frame) => void) | null = null;
   #sendingOver = false;
   #over = false;
+  #isPaused = false;
+  /** Messages and the end that wait for the end of a pause. */
+  readonly #unread: StreamFrame[] = [];
 
   constructor(
     channel: FakeChannel,
@@ -238,7 +243,20 @@ class ClientStream<Out, In> extends StreamEnd<Out, In> {
     this.#sendingOver = true;
   }
 
-  receive(frame: Exclude<Frame, { kind: "open" | "fin" }>): void {
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused;
+    if (isPaused || this.#over || this.#unread.length === 0) return;
+    this.process.schedule(0, () => {
+      while (!this.#isPaused && !this.#over && this.#unread.length > 0) this.#read(this.#unread.shift()!); // not empty
+    });
+  }
+
+  receive(frame: StreamFrame): void {
+    if (this.#isPaused || this.#unread.length > 0) this.#unread.push(frame);
+    else this.#read(frame);
+  }
+
+  #read(frame: StreamFrame): void {
     switch (frame.kind) {
       case "message": {
         let message: In;

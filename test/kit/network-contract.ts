@@ -393,6 +393,18 @@ export function networkContract(name: string, create: () => Promise<NetworkFixtu
       expect(atServer.events.slice(before)).toEqual(texts);
     });
 
+    it("holds back the messages and the end of a paused subscription", async () => {
+      const stream = channel.subscribe(COUNT, { text: "3" });
+      const atClient = new Heard().on(stream);
+      stream.setPaused(true);
+      await call(ECHO, "x");
+      await fixture.pass(50);
+      expect(atClient.events).toEqual([]);
+      stream.setPaused(false);
+      await fixture.until(() => atClient.closedCount > 0);
+      expect(atClient.events).toEqual(["1", "2", "3", "closed"]);
+    });
+
     it("tells a paused stream that its caller has gone", async () => {
       const [mine, theirs] = await openChat();
       const atServer = new Heard().on(theirs);

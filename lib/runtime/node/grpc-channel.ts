@@ -12,7 +12,15 @@ import {
 } from "@grpc/grpc-js";
 import { AnantaError } from "../../core/errors.js";
 import { BACKOFF } from "../../core/retry.js";
-import type { Channel, Clock, ConnectOptions, MessageStream, Method, StreamListener } from "../env.js";
+import type {
+  Channel,
+  Clock,
+  ConnectOptions,
+  MessageStream,
+  Method,
+  StreamListener,
+  SubscribedStream,
+} from "../env.js";
 import { decodeMessage, encodeMessage } from "../serving.js";
 import { StreamInbox } from "../stream-inbox.js";
 import { connectTimeout } from "./grpc-connect.js";
@@ -115,7 +123,7 @@ export class GrpcChannel implements Channel {
     return this.#track((over) => new ClientStream(this.#clock, method, this.address, call, call, over));
   }
 
-  subscribe<Request, Response>(method: Method<Request, Response>, request: Request): MessageStream<never, Response> {
+  subscribe<Request, Response>(method: Method<Request, Response>, request: Request): SubscribedStream<Response> {
     if (this.#closed) return new ClosedStream(this.#clock, this.address);
     const call = this.#client.makeServerStreamRequest<Uint8Array, Uint8Array>(
       method.path,
@@ -223,6 +231,11 @@ class ClientStream<Out, In> implements MessageStream<Out, In> {
     });
   }
 
+  setPaused(isPaused: boolean): void {
+    if (isPaused) this.#call.pause();
+    else this.#call.resume();
+  }
+
   send(message: Out): boolean {
     if (this.#sending === null) return true;
     let bytes: Uint8Array;
@@ -250,7 +263,7 @@ class ClientStream<Out, In> implements MessageStream<Out, In> {
 }
 
 /** Stream on a closed channel. */
-class ClosedStream<In> implements MessageStream<never, In> {
+class ClosedStream<In> implements SubscribedStream<In> {
   readonly peer: string;
   readonly identity = null;
   readonly #inbox: StreamInbox<In>;
@@ -267,6 +280,10 @@ class ClosedStream<In> implements MessageStream<never, In> {
 
   listen(listener: StreamListener<In>): void {
     this.#inbox.listen(listener);
+  }
+
+  setPaused(): void {
+    // there is nothing to read
   }
 
   end(): void {
