@@ -34,6 +34,8 @@ export class Context {
   /** False if no option, variable or joined server names the Managers. */
   #hasEndpoints = true;
   exitCode: ExitCode = EXIT.ok;
+  /** Advice after an unknown outcome. A command replaces it if a second run would do something else. */
+  retryAdvice = "Look with `ananta get`, or do it again: that is harmless.";
 
   /** Runs another command line with this shell, and resolves with all that it prints. */
   readonly outputOf: (words: readonly string[]) => Promise<string>;
@@ -154,11 +156,7 @@ export class Context {
       this.notify(
         "To set this server up, run `ananta init` or `ananta join`. In the sources, `npm start` runs a site.",
       );
-    if (exitCode === EXIT.outcomeUnknown) {
-      this.notify(
-        "The change may or may not have been made. Look with `ananta get`, or do it again: that is harmless.",
-      );
-    }
+    if (exitCode === EXIT.outcomeUnknown) this.notify(`The change may or may not have been made. ${this.retryAdvice}`);
     return exitCode;
   }
 

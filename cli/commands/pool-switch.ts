@@ -30,6 +30,8 @@ async function switchPool(context: Context, command: Command) {
     const near = poolSpecIn(pool)?.members.map((member) => member.dip) ?? [];
     [dip = ""] = await backendsOf(client, [backend], { tenant, near });
   }
+  if (backend === undefined)
+    context.retryAdvice = `Look with \`ananta pool health ${name}\`: a second switch would choose yet another member.`;
   const { response } = await client.change(operator.switchPool, { tenant, name, dip, port });
   const member = asTyped(word ?? response.dip, response.dip);
   const what = response.changed ? `switched to ${member}` : `has ${member} active already`;

@@ -1,7 +1,6 @@
 /** `ananta rollback TYPE NAME`: applies an earlier generation of an object again. */
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
-import { AnantaError } from "../../lib/core/errors.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { objectChange } from "../objects/object-changes.js";
@@ -34,16 +33,14 @@ async function rollback(context: Context, words: readonly string[], options: Rol
   const generation = Number(options.to ?? (base.expectedGeneration ?? 1) - 1);
   const { response } = await client.read(operator.getGeneration, { ref: { ...ref, generation } });
   const earlier: ApplyObject = storedOf(response.object!); // always set in the response
+  if (options.to === undefined)
+    context.retryAdvice = `Repeat it only with --to ${generation}: a second rollback would undo the first.`;
   const done = await update(context, command, async (reader) => {
     const current = await reader.get(ref);
     // A rollback writes all fields, so it would undo a concurrent change, unless that is the same rollback.
     const { fields } = objectChange(base, current);
     if (fields.length > 0 && objectChange(earlier, current).change !== "unchanged") throw conflict(ref, fields);
     return [earlier];
-  }).catch((caught: unknown) => {
-    if (AnantaError.from(caught).outcomeUnknown && options.to === undefined)
-      context.notify(`repeat it only with --to ${generation}: a second rollback would undo the first`);
-    throw caught;
   });
   return finish(context, command, done);
 }

@@ -68,6 +68,19 @@ describe("a change", () => {
     expect(site.world.nowMs - startMs).toBeLessThan(4_500);
   });
 
+  it.each([
+    ["rollback pool web", "Repeat it only with --to 1"],
+    ["pool switch web", "Look with `ananta pool health web`"],
+  ])("that does something else when repeated is not called harmless: ananta %s", async (words, advice) => {
+    const site = await siteWhere(words, {});
+    await site.run("apply -f pool.yaml", { files });
+    await site.run("pool weight web 10.1.0.4 5");
+    site.everywhere((method, request) => (/^(Apply|SwitchPool)$/.test(method) ? silent(method, request) : undefined));
+    const { code, err } = await site.run(`${words} --timeout 2s`);
+    expect(err).toContain(`The change may or may not have been made. ${advice}`);
+    expect([code, err.includes("harmless")]).toEqual([5, false]);
+  });
+
   const all = { 1: silent, 2: silent, 3: silent };
   it.each(["flow reset --vip 203.0.113.10", "capture start --vip 203.0.113.10", "capture stop all"])(
     "that needs no log entry exits 5 without an answer: ananta %s",
