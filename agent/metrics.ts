@@ -1,10 +1,9 @@
 /** All metrics of a Host Agent. */
-import { type Metric, samplesBy } from "../lib/runtime/metrics.js";
-import { oncePerTurn } from "../lib/runtime/once-per-turn.js";
+import { type Metric, oncePerScrape, samplesBy } from "../lib/runtime/metrics.js";
 import type { Agent, AgentStatus } from "./agent.js";
 
 export function agentMetrics(agent: Agent): readonly Metric[] {
-  const status = oncePerTurn(() => agent.status());
+  const status = oncePerScrape(() => agent.status());
   const one = (read: (from: AgentStatus) => number): (() => { value: number }[]) => {
     return () => [{ value: read(status()) }];
   };
@@ -102,7 +101,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     {
       name: "ananta_agent_unreported_packets_total",
       help: "Packets that the kernel has forwarded while the agent was late, and that counters and flow records lack.",
-      read: () => [{ value: agent.status().unreported ?? 0 }],
+      read: () => [{ value: status().unreported ?? 0 }],
     },
     {
       name: "ananta_agent_untracked_packets_total",

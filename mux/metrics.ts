@@ -1,7 +1,6 @@
 /** Metrics of a MUX. */
 import { GRE_IN_UDP } from "../lib/packet/tunnel.js";
-import { type Metric, samplesBy } from "../lib/runtime/metrics.js";
-import { oncePerTurn } from "../lib/runtime/once-per-turn.js";
+import { type Metric, oncePerScrape, samplesBy } from "../lib/runtime/metrics.js";
 import type { Mux, MuxStatus } from "./mux.js";
 import { readinessOf } from "./readiness.js";
 import type { RouterSessionStatus } from "./routing/route-announcer.js";
@@ -20,7 +19,7 @@ const MEMBERSHIP = [
 ] as const;
 
 export function muxMetrics(mux: Mux): readonly Metric[] {
-  const status = oncePerTurn(() => mux.status());
+  const status = oncePerScrape(() => mux.status());
   const one = (read: (from: MuxStatus) => number): (() => { value: number }[]) => {
     return () => [{ value: read(status()) }];
   };

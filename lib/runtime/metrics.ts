@@ -42,6 +42,18 @@ const LAG_INTERVAL_MS = 250;
 /** Characters after which a scrape yields to the event loop. A shorter page is a snapshot of one moment. */
 const SLICE_CHARACTERS = 100_000;
 
+/** Results of `oncePerScrape` for the scrape that is calling a metric's `read` now; null at all other times. */
+let scrapeResults: Map<() => unknown, unknown> | null = null;
+
+/** Returns a function that calls `read` once in each scrape, for a status that many metrics need. */
+export const oncePerScrape =
+  <Result>(read: () => Result) =>
+  (): Result => {
+    if (scrapeResults === null) return read();
+    if (!scrapeResults.has(read)) scrapeResults.set(read, read());
+    return scrapeResults.get(read) as Result;
+  };
+
 export class Metrics {
   readonly #ofNode = new Registry();
   readonly #registry = new Registry();
@@ -61,8 +73,12 @@ export class Metrics {
     await Promise.all([...this.#preparations].map((prepare) => prepare()));
     let text = await this.#ofNode.metrics();
     let sliceEnd = SLICE_CHARACTERS;
+    const results = new Map<() => unknown, unknown>();
     for (const { name } of this.#registry.getMetricsAsArray()) {
-      text += `\n${await this.#registry.getSingleMetricAsString(name)}\n`;
+      scrapeResults = results;
+      const lines = this.#registry.getSingleMetricAsString(name); // calls `read` before it returns
+      scrapeResults = null;
+      text += `\n${await lines}\n`;
       if (text.length < sliceEnd) continue;
       sliceEnd = text.length + SLICE_CHARACTERS;
       await nextTurn();

@@ -2,6 +2,7 @@
 import { expect, it, vi } from "vitest";
 import type { DipId, IpAddress, LogIndex, VipId } from "../../lib/core/brands.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import { Metrics } from "../../lib/runtime/metrics.js";
 import { muxConfig } from "../../mux/config.js";
 import { muxMetrics } from "../../mux/metrics.js";
 import { createMux, type Mux } from "../../mux/mux.js";
@@ -33,10 +34,9 @@ it("reading all metrics walks over the VIPs and DIPs once, because packets wait 
   const mux = muxWith({ rules: 16 });
   const counters = vi.spyOn(mux.dataplane.telemetry, "counters");
   const status = vi.spyOn(mux, "status");
-  const metrics = muxMetrics(mux);
+  const metrics = new Metrics(muxMetrics(mux));
   for (let scrapes = 1; scrapes <= 2; scrapes++) {
-    for (const metric of metrics) metric.read();
+    await metrics.text();
     expect([counters.mock.calls.length, status.mock.calls.length]).toEqual([scrapes, scrapes]);
-    await Promise.resolve();
   }
 });

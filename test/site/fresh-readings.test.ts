@@ -1,6 +1,7 @@
 /** An agent at rest reads the kernel's log only every 400 ms. Its answers must not be that old. */
-import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import { agentMetrics } from "../../agent/metrics.js";
+import { Metrics } from "../../lib/runtime/metrics.js";
 import { IDLE_TICKER_MS } from "../../lib/runtime/periodic.js";
 import { OPERATOR_HOST_CONNECTIONS } from "../../manager/api/methods.js";
 import { type EverydaySite, everydaySite } from "./everyday-site.js";
@@ -35,6 +36,14 @@ describe("a connection that begins between two ticks of a resting agent", () => 
   it("is in the next scrape", async () => {
     const tracked = (await scrape("ananta_agent_tracked_packets_total")) - packetsBefore;
     expect(tracked).toBe(made.site.kernels === null ? 0 : 3);
+  });
+
+  it("costs each scrape one status", async () => {
+    const status = vi.spyOn(made.site.agents[0]!, "status");
+    const metrics = new Metrics(agentMetrics(made.site.agents[0]!));
+    await metrics.text();
+    await metrics.text();
+    expect(status).toHaveBeenCalledTimes(2);
   });
 
   it("is in the next list of flows", async () => {
