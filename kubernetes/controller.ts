@@ -1,6 +1,6 @@
 /**
- * The controller for Services of the type LoadBalancer, and for EgressAddresses. The replica that holds the Lease
- * works. It is not on the path of packets: while no replica works, the site serves what it has.
+ * The controller for Services of the type LoadBalancer, and for EgressAddresses. Only the replica with the Lease is
+ * active. It is not on the path of packets: without an active replica, the site serves its last configuration.
  *
  *     API server --> reconcile/cluster-view --> translate/ --> reconcile/site-view --> Managers
  *         ^                                                            |
@@ -90,7 +90,7 @@ export class Controller {
     this.#reconciler = null;
   }
 
-  /** The namespace kube-system lives as long as its cluster, so its UID identifies that. Null after the signal. */
+  /** Returns the UID of the namespace kube-system, which lives as long as its cluster. Null if the signal aborts. */
   #clusterIdentity(signal: AbortSignal): Promise<string | null> {
     return persist(this.#env, signal, "cannot read the identity of the cluster", async () => {
       const namespace = (await this.#options.api.request("GET", "/api/v1/namespaces/kube-system")) as Resource;

@@ -61,7 +61,7 @@ async function tellUninstalled(argv: readonly string[]): Promise<number> {
   return 0;
 }
 
-/** `ownApi` is the API server of the pod, which needs no official client. */
+/** `ownApi` is a client with the pod's service account. It avoids loading the official client. */
 async function startController(argv: readonly string[], ownApi?: HttpsApi): Promise<Running> {
   const settings = readSettings(controllerSettings, { argv, env: process.env });
   const api = ownApi && settings.kubeconfig === null ? ownApi : await HttpsApi.open(settings.kubeconfig);

@@ -1,4 +1,4 @@
-/** Metrics of the controller. A replica that stands by has only the first one. */
+/** Metrics of the controller. A standby replica reports only `ananta_kubernetes_active`. */
 import { type Metric, type Sample, samplesBy } from "../lib/runtime/metrics.js";
 import type { Controller } from "./controller.js";
 import type { ReconcilerStatus } from "./reconcile/reconciler.js";

@@ -25,7 +25,7 @@ export function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<vo
   });
 }
 
-/** Pauses after `failures` failures in a row, counted from 1, and at least as long as the `last` one asks. */
+/** Backs off after `failures` failures in a row, counted from 1, plus the `Retry-After` of the error `last`. */
 export const backOff = (
   { clock, random }: ControllerEnv,
   failures: number,

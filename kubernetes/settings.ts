@@ -14,7 +14,7 @@ export const controllerSettings = z.object({
   tenant: processName.default("default"),
   /** Null: the service account of the pod. */
   kubeconfig: z.string().min(1).nullable().default(null),
-  /** It is also a part of the condition's type, the Lease's name and a label, whose syntax is narrower. */
+  /** Class of the Services to serve. Its syntax is restricted: a condition type, the Lease and a label contain it. */
   loadBalancerClass: z
     .string()
     .max(63)
@@ -22,7 +22,7 @@ export const controllerSettings = z.object({
     .default("ananta"),
   /** True also serves Services without a class. */
   defaultClass: z.boolean().default(false),
-  /** DIPs of the Services that do not choose. "pods" needs agents with `discovery`. */
+  /** Kind of DIPs for Services without the annotation `ananta/backends`. "pods" needs agents with `discovery`. */
   backends: z.enum(BACKEND_KINDS).default("nodes"),
   /** False: the controller reads no pods, so there are neither pods as DIPs, readiness gates nor egress addresses. */
   findPods: z.boolean().default(true),
@@ -33,9 +33,9 @@ export const controllerSettings = z.object({
   /** Identity of the cluster in the labels of its objects. Null: the UID of the namespace kube-system. */
   cluster: processName.nullable().default(null),
   leaseNamespace: processName.default("ananta"),
-  /** True: `leaseNamespace` has the pods of the chart, and Services are told why one does not start. */
+  /** True: the chart's pods are in `leaseNamespace`, and the Services' conditions report why one does not start. */
   inChart: z.boolean().default(false),
-  /** Port of kube-proxy's /healthz on each node. Null: nodes are not probed for the policy Cluster. */
+  /** Port of kube-proxy's /healthz on each node. Null: no health check for the traffic policy Cluster. */
   nodeHealthPort: z.number().int().min(1).max(65_535).nullable().default(10_256),
   /** True ignores the label that excludes nodes from load balancers, which kubeadm and Talos give the control plane. */
   useExcludedNodes: z.boolean().default(false),

@@ -1,7 +1,7 @@
 /**
- * `ananta-kubernetes uninstalled`: tells the Services and EgressAddresses of a class that nobody serves them any more.
- * The controller cannot, because it loses its rights together with its pod. The addresses stay in the status, so that
- * the next installation or another load balancer goes on with them.
+ * `ananta-kubernetes uninstalled`: marks the Services and EgressAddresses of a class as no longer served. The
+ * controller cannot do that, because its permissions are deleted with its pod. The addresses stay in the status, so
+ * that the next installation or another load balancer can keep them.
  */
 import { CONFLICT, hasStatus, type KubernetesApi, NOT_FOUND } from "./api/api.js";
 import type { Resource } from "./api/reflector.js";

@@ -1,9 +1,9 @@
 /**
  * Folder of the certificate authority. It stays on the machine where it was made.
  *
- *     ca.crt        all authorities that are trusted, the newest first; a copy is in the folder of every server
- *     ca.key        key of the authority that signs
- *     ca-<id>.key   key of an earlier authority, after a rotation
+ *     ca.crt        all trusted CAs, the newest first; a copy is in the folder of every server
+ *     ca.key        key of the CA that signs
+ *     ca-<id>.key   key of an earlier CA, after a rotation
  */
 import { X509Certificate, createPrivateKey } from "node:crypto";
 import { rm } from "node:fs/promises";
@@ -16,11 +16,11 @@ export const CA_CERTIFICATES = "ca.crt";
 export const CA_KEY = "ca.key";
 
 export interface Ca {
-  /** The authority that signs. */
+  /** Certificate and key of the CA that signs. */
   readonly signing: Issued;
-  /** All trusted authorities, as PEM. */
+  /** All trusted CAs, as PEM. */
   readonly bundle: string;
-  /** Trust domain of the identities; null for an authority that names none. */
+  /** Trust domain of the identities; null for a CA that names none. */
   readonly trustDomain: string | null;
 }
 
@@ -39,10 +39,10 @@ export function certificatesIn(text: string, path: string): readonly X509Certifi
   });
 }
 
-/** Short name of an authority: the first eight digits of its serial number. */
+/** Short name of a CA: the first eight digits of its serial number. */
 export const caId = ({ serialNumber }: X509Certificate): string => serialNumber.slice(0, 8).toLowerCase();
 
-/** The trust domain in the URI names of an authority, "spiffe://<trust domain>"; null if there is none. */
+/** The trust domain in the URI names of a CA, "spiffe://<trust domain>"; null if there is none. */
 export const trustDomainOf = ({ subjectAltName = "" }: X509Certificate): string | null =>
   /(?:^|, )URI:spiffe:\/\/([^/,]+)(?:$|,)/.exec(subjectAltName)?.[1] ?? null;
 
@@ -60,8 +60,8 @@ export async function createCa(folder: string, trustDomain: string, lifetime: Li
 }
 
 /**
- * Returns the trust domain of identities from the authority. `wanted` is for an authority that names none. Throws
- * FAILED_PRECONDITION if there is none, or another one is wanted.
+ * Returns the trust domain for new identities: the CA's, or `wanted` if the CA names none. Throws FAILED_PRECONDITION
+ * if both are missing, or if they differ.
  */
 export function trustDomainFor(folder: string, { trustDomain }: Ca, wanted: string | undefined): string {
   const found = trustDomain ?? wanted;
@@ -72,13 +72,13 @@ export function trustDomainFor(folder: string, { trustDomain }: Ca, wanted: stri
   return found;
 }
 
-/** Adds a new authority, which signs from now on. Certificates of the earlier ones remain valid. */
+/** Adds a new CA, which signs from now on. Certificates of the earlier ones remain valid. */
 export async function rotateCa(folder: string, lifetime: Lifetime, wanted?: string): Promise<X509Certificate> {
   const ca = await readCa(folder);
   const { signing, bundle } = ca;
   const trustDomain = trustDomainFor(folder, ca, wanted);
   const issued = await issueCa(trustDomain, lifetime);
-  // The bundle comes first: after a crash here it has one authority too many, which signs nothing.
+  // The bundle is written first: a crash after that only leaves an extra CA in it, which signs nothing.
   await writePrivate(join(folder, CA_CERTIFICATES), issued.certificate + bundle, { replace: true });
   const earlier = caId(new X509Certificate(signing.certificate));
   await writePrivate(join(folder, `ca-${earlier}.key`), signing.key, { replace: true });
@@ -86,7 +86,7 @@ export async function rotateCa(folder: string, lifetime: Lifetime, wanted?: stri
   return new X509Certificate(issued.certificate);
 }
 
-/** Removes an earlier authority and its key. Servers distrust it when they have the new `ca.crt`. */
+/** Removes an earlier CA and its key. Servers distrust it when they have the new `ca.crt`. */
 export async function removeCa(folder: string, id: string): Promise<void> {
   const path = join(folder, CA_CERTIFICATES);
   const { signing, bundle } = await readCa(folder);

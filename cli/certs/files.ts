@@ -30,7 +30,7 @@ export async function writePrivate(path: string, text: string, { replace = false
   }
 }
 
-/** Error of the file system as one that names the file. */
+/** Converts a file system error into an AnantaError that names the file. */
 export function failed(verb: string, path: string, caught: unknown): AnantaError {
   if (codeOf(caught) === "EEXIST") return new AnantaError("ALREADY_EXISTS", `${path} exists`, { path });
   const reason = caught instanceof Error ? caught.message : String(caught);

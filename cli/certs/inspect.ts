@@ -10,14 +10,14 @@ import { CA_CERTIFICATES, CA_KEY, caId, certificatesIn, matches, trustDomainOf }
 import { failed, readIfPresent } from "./files.js";
 
 const DAY_MS = 86_400_000;
-/** Time in days before the end of a certificate from which it is reported. */
+/** A certificate gets a warning if it expires within this many days. */
 const EXPIRES_SOON_DAYS = 30;
-/** Lifetime in days up to which a program renews a certificate. It is reported only in its last `WARNING_PART`. */
+/** Certificates with at most this lifetime are renewed automatically. They warn only in its last `WARNING_PART`. */
 const SHORT_LIVED_DAYS = 7;
 
 export interface CertificateFacts {
   readonly path: string;
-  /** Path of the identity, such as "host/rack1-07"; "ca <id>" for an authority; "" for another certificate. */
+  /** Path of the identity, such as "host/rack1-07"; "ca <id>" for a CA; "" for another certificate. */
   readonly identity: string;
   readonly trustDomain: string;
   readonly subject: string;
@@ -33,7 +33,7 @@ export interface CertificateFacts {
   readonly daysLeft: number;
   /** Reason why it cannot be used; "" if it can. */
   readonly problem: string;
-  /** Something to do soon; "" if nothing. */
+  /** Warning such as "expires soon"; "" if there is none. */
   readonly warning: string;
 }
 
@@ -54,7 +54,7 @@ export async function certificateFiles(path: string): Promise<readonly string[]>
   return files;
 }
 
-/** An authority in the folder of a CA, which knows of a rotation before the folders of the identities do. */
+/** A CA certificate in the CA's own folder. That folder shows a rotation before the identities' folders do. */
 interface Origin {
   readonly path: string;
   readonly ca: X509Certificate;
@@ -89,7 +89,6 @@ export async function inspect(
 const namesOf = ({ subjectAltName = "" }: X509Certificate, prefix: string): readonly string[] =>
   subjectAltName.split(", ").flatMap((name) => (name.startsWith(prefix) ? [name.slice(prefix.length)] : []));
 
-/** DNS names and addresses in the certificate. */
 export const hostsOf = (certificate: X509Certificate): readonly string[] => [
   ...namesOf(certificate, "DNS:"),
   ...namesOf(certificate, "IP Address:"),
@@ -99,7 +98,7 @@ interface InspectContext {
   readonly nowMs: number;
   /** Key file beside the certificate, or null. */
   readonly key: string | null;
-  /** Authorities in the same folder, or null. */
+  /** CAs in the `ca.crt` beside the certificate; null: there is no such file. */
   readonly trusted: readonly X509Certificate[] | null;
   readonly origins: readonly Origin[];
 }

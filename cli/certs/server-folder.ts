@@ -11,7 +11,7 @@ const CERTIFICATE = "node.crt";
 const KEY = "node.key";
 
 export interface ServerFiles extends Issued {
-  /** All trusted authorities, as PEM. */
+  /** All trusted CAs, as PEM. */
   readonly caBundle: string;
 }
 

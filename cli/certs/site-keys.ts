@@ -1,4 +1,4 @@
-/** The CA of a site that `ananta init` has founded, and how far its servers have followed the last rotation. */
+/** The CA of a site that `ananta init` has created, and which of its servers still have the former CA. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -24,7 +24,7 @@ export async function siteKeys(client: Client, { stale = false } = {}): Promise<
 export const namesBehind = ({ servers: joined }: SiteKeys): readonly string[] =>
   joined.filter(({ hasFormerAuthority, leaving }) => hasFormerAuthority && !leaving).map(({ name }) => name);
 
-/** Returns what keeps the last rotation from being complete, each with its remedy. */
+/** Returns the reasons why the last CA rotation is incomplete, each with its remedy. */
 export function rotationProblems(keys: SiteKeys): readonly string[] {
   const { isAheadOfState, needToken } = keys.authority;
   if (isAheadOfState)

@@ -1,6 +1,6 @@
 /**
  * `ananta certs`: certificates for sites without a certificate authority of their own. It needs no Manager. The key of
- * the authority stays in its folder; a server gets a folder with its own key and the public certificates.
+ * the CA stays in its folder; a server gets a folder with its own key and the public certificates.
  */
 import { Command } from "commander";
 import { isIP } from "node:net";
@@ -82,7 +82,7 @@ export function certsCommand(context: Context): Command {
 async function runCreateCa(context: Context, { ca, trustDomain, rotate = false, ...options }: CaOptions) {
   if (trustDomain !== undefined) checkTrustDomain(trustDomain);
   const lifetime = { days: parseDays(options.days), nowMs: context.shell.env.clock.wallMs() };
-  // Loaded only here: other commands do without the library.
+  // Imported lazily, so that other commands do not load the X.509 library.
   const { caId, createCa, rotateCa, trustDomainOf } = await import("../certs/ca.js");
   const made = rotate
     ? await rotateCa(ca, lifetime, trustDomain)
@@ -142,7 +142,7 @@ async function show(context: Context, given: readonly string[], { output }: { re
   for (const path of paths) {
     const own = await certificateFiles(path).catch((caught: unknown) => {
       if (given.length > 0) throw caught;
-      return []; // folders that this machine need not have
+      return []; // a default folder may be missing
     });
     files.push(...own);
   }

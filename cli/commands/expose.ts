@@ -160,7 +160,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
       : planLike(exposure, options.like);
   const done = await update(context, command, plan);
   const vip = done.changes.at(-1)!.wanted;
-  // Older Managers return no addresses, and choose none.
+  // Older Managers neither choose nor return addresses, so the Vip's own address is used.
   const address = (done.response.addresses[0]?.address ?? addressOf(vip)) as IpAddress;
   const changes = done.changes.map((change) => ({ ...change, wanted: withAddress(change.wanted, address) }));
   const exitCode = await finish(context, command, done.isDryRun ? done : { ...done, changes });
@@ -189,7 +189,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   return EXIT.unhealthy;
 }
 
-/** Offers `--agentless` to a user at a terminal, if it would help, before the time limit of the change begins. */
+/** Offers `--agentless` at a terminal if a backend has no agent. It asks before the change's time limit starts. */
 async function askAgentless(context: Context, command: Command, exposure: Exposure, options: ExposeOptions) {
   const { confirm } = context.shell;
   const needsAgents =
@@ -211,7 +211,7 @@ async function askAgentless(context: Context, command: Command, exposure: Exposu
   return dips.length > 0 && confirm(`${priceText([...new Set(dips)])}. Go on with --agentless?`);
 }
 
-/** Says that a failed check undoes nothing, and which commands do. */
+/** Returns hints for a failed check: the change stays, and these commands undo it. */
 function undoHints({ vip: { tenant, name }, probe }: Exposure, { changes }: Update): readonly string[] {
   const [ofPool, ofVip] = [changes[0]!.change, changes.at(-1)!.change]; // see `planOf`
   const poolName = changes[0]!.wanted.ref.name;
@@ -262,7 +262,7 @@ function exposureOf(name: string, options: ExposeOptions): Exposure {
   };
 }
 
-/** Each plan returns the pools, then the Vip. */
+/** Plans the change. Like `planLike`, it returns the pools first and the Vip last. */
 function planOf(
   context: Context,
   command: Command,
@@ -310,7 +310,7 @@ interface Watched {
   readonly withinMs: number;
 }
 
-/** Looks at the services until their state is settled. */
+/** Polls the exposed ports and their backends until their state is settled, or `withinMs` has passed. */
 function watchServices(context: Context, command: Command, { exposure, done, address, withinMs }: Watched) {
   const client = context.client(command);
   const poolObject = done.changes[0]!.wanted; // see `planOf`
@@ -324,7 +324,7 @@ function watchServices(context: Context, command: Command, { exposure, done, add
     const pools = await Promise.all(done.changes.slice(0, -1).map(({ wanted }) => readStored(client, wanted.ref)));
     const view = clusterView(await client.survey({ digest: false }), client.clock.wallMs());
     const featureLevel = view.featureLevel ?? FEATURE_LEVEL_FIRST;
-    // From that level on a new member is pending. Only the verdicts of a former probe still look like new ones.
+    // From level `memberFacts` on, new members show as pending, so only a changed health check leaves stale verdicts.
     const mayBeOutdated = featureLevel >= LEVEL_OF.memberFacts ? isHealthCheckChanged : isChanged;
     const dueMs = Math.max(
       mayBeOutdated && exposure.ports.length > 0 ? verdictMs(poolObject) : 0,
@@ -360,10 +360,10 @@ function watchServices(context: Context, command: Command, { exposure, done, add
   });
 }
 
-/** Time in ms after which a new probe has judged all members. 0: the hosts' own connections to them show as much. */
+/** Time in ms until a new health check has a verdict on all members. 0 if the hosts' connection test is equivalent. */
 function verdictMs(pool: ApplyObject): number {
   const probe = poolSpecIn(pool)?.probe ?? null;
   if (probe === null || (probe.protocol === "tcp" && probe.port === 0 && !probe.expect && !probe.expectText)) return 0;
-  // The first probe starts within a second, and its result needs a moment to reach the log.
+  // The first health check starts within a second, and its result needs a moment to reach the log.
   return (1.5 + (probe.unhealthyThreshold - 1) * probe.intervalSeconds + probe.timeoutSeconds) * 1_000;
 }

@@ -1,4 +1,4 @@
-/** The parts that the commands in this folder work with. */
+/** The dependencies of the commands in this folder, and their common checks. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import type { Role } from "../site/site-schema.js";
@@ -18,7 +18,7 @@ export interface Dependencies {
   readonly progress: (text: string) => void;
 }
 
-/** Runs a command as the only one that changes this server. */
+/** Runs a command under this server's lock, so that no other command changes the server. Needs root. */
 export async function exclusively<Result>(server: LocalServer, run: () => Promise<Result>): Promise<Result> {
   if (!server.isRoot)
     throw new AnantaError("PERMISSION_DENIED", "only root can set up this server; repeat the command with sudo");

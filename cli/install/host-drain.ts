@@ -1,16 +1,16 @@
-/** Keeps new connections away from this server while its Host Agent is stopped. Without the agent they would wait. */
+/** Drains this host while its Host Agent is stopped. Without the drain, new connections would wait for the agent. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Setup } from "./setup.js";
 import type { Dependencies } from "./dependencies.js";
 
-/** Tells this drain from that of an operator, also in the run after an interrupted one. */
+/** Reason of the drain. It distinguishes this drain from an operator's, also after an interrupted run. */
 const REASON = "for a moment; if this stays, run on the server: ananta restart";
 /** Time in ms for the handshakes that MUXes have begun before the drain. */
 const HANDSHAKES_MS = 500;
 
 /**
- * Drains the host if other hosts can take its new connections. Returns true if `undrain` is due. Only a server with
- * the role `manager` has the right. Without a majority of the Managers, it warns.
+ * Drains the host if other hosts can serve its new connections. Returns true if the caller must `undrain` it. Only a
+ * server with the role `manager` may drain. Without a majority of the Managers, it only warns.
  */
 export async function drainIfSpare(
   { site, processes, warn }: Dependencies,

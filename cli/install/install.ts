@@ -1,5 +1,5 @@
 /**
- * `init` and `join`: from a bare server to one that serves.
+ * `init` and `join`: set up a new server and start its processes.
  *
  *     check -> setup.json -> identity -> settings and units -> Manager -> agent and MUX -> "installed"
  *
@@ -34,7 +34,7 @@ import {
 import { choicesIn, hasRoleKeys, readSetup, type Setup, SETUP_FILE, type SiteChoices, writeSetup } from "./setup.js";
 import { rolesText, type Dependencies } from "./dependencies.js";
 
-/** Options of the command line. An absent one has its default, or the value of the run before. */
+/** Options of the command line. An absent option has its default, or its value from an earlier run. */
 interface CommonRequest {
   readonly name?: string | undefined;
   readonly interface?: string | undefined;
@@ -54,7 +54,7 @@ export interface JoinRequest extends CommonRequest {
   readonly command: "join";
   /** Address of a Manager, with or without its port. */
   readonly endpoint: string;
-  /** Null: the server is a member. */
+  /** Null: the server has joined before, and needs no token. */
   readonly token: string | null;
 }
 
@@ -156,7 +156,7 @@ function firstSetup({ server }: Dependencies, request: Request): Setup {
   };
 }
 
-/** Returns an address that the right interface leads to, if the command names one. */
+/** Returns an address from the command line whose route selects the interface: a Manager, a router or a VIP. */
 function neighbourOf(request: Request): IpAddress | undefined {
   if (request.command === "join") return parseIpAddress(request.endpoint.replace(/:\d+$/, "")) ?? undefined;
   const range = parseRange(request.addresses?.[0] ?? "");
@@ -167,7 +167,7 @@ function enrol({ site }: Dependencies, setup: Setup, request: Request, dryRun: b
   const { name, address, roles, certificateSeconds, choices } = setup;
   if (request.command === "join") {
     const { endpoint, token } = request;
-    // The token may allow only some roles, and other servers may use up its role manager after the dry run.
+    // Without --roles the site chooses: the token may allow only some, and its Manager quota may run out meanwhile.
     const asked = request.roles === undefined && (dryRun || roles.length === ROLES.length) ? {} : { roles };
     return site.join({ endpoint, token, name, address, ...asked, dryRun });
   }
@@ -175,7 +175,7 @@ function enrol({ site }: Dependencies, setup: Setup, request: Request, dryRun: b
   return site.found({ name, address, roles, ...life, setup: JSON.stringify(choices), dryRun });
 }
 
-/** Performs all steps after the first one (I2). */
+/** Performs all steps that follow the writing of `setup.json` (I2). */
 async function complete(deps: Dependencies, begun: Setup, request: Request): Promise<ExitCode> {
   const { server, site, processes } = deps;
   let setup = begun;
@@ -215,10 +215,10 @@ async function complete(deps: Dependencies, begun: Setup, request: Request): Pro
   return EXIT.ok;
 }
 
-/** The path to a VIP may need a route that the operator has yet to add. */
+/** Checks that may fail without BGP: the path to a VIP may need a route that the operator has yet to add. */
 const NO_VIP: ReadonlySet<string> = new Set(["path"]);
 
-/** Removes a Manager that is no member any more. Its successor needs an empty folder. */
+/** Removes a Manager that has left the Raft membership. Its successor needs an empty data folder. */
 async function forgetManager({ server, processes }: Dependencies, setup: Setup): Promise<Setup> {
   await processes.stop("manager");
   for (const path of [...(await dataFoldersOf(server, "manager")), settingsFileOf("manager")])
@@ -227,7 +227,7 @@ async function forgetManager({ server, processes }: Dependencies, setup: Setup):
   return writeSetup(server, { ...setup, startedNodeId: 0 });
 }
 
-/** Says how to start the processes that do not run, and returns true if there are any. */
+/** Prints how to start the processes that are not running, and returns true if there are any. */
 async function printMissing(deps: Dependencies, roles: readonly Role[], firstStart: string): Promise<boolean> {
   const commands: string[] = [];
   for (const role of roles) {

@@ -1,4 +1,4 @@
-/** Defaults of the command line on a server that has joined a site: its Managers, and its operator's identity. */
+/** Defaults of the command line on a server that has joined a site: its Managers, and its operator certificate. */
 import { existsSync } from "node:fs";
 import { AnantaError } from "../../lib/core/errors.js";
 import { changedAddress } from "../../lib/runtime/node/enrolment/changed-address.js";

@@ -3,7 +3,7 @@
  *
  *     may it leave? -> drain -> stop MUX and agent -> leave the site -> "removing" -> network, files -> setup.json
  *
- * The server keeps its key until the site has forgotten it, so a run after an interruption can ask again.
+ * The server keeps its key until the site has removed it, so that an interrupted run can be repeated.
  */
 import { basename, dirname } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -19,12 +19,12 @@ import { readSetup, SETTINGS_FOLDER, type Setup, SETUP_FILE, writeSetup } from "
 import type { Dependencies } from "./dependencies.js";
 
 interface LeaveRequest {
-  /** True: the server is cleaned up even if the site does not agree, or ends with it. */
+  /** True: the server is cleaned up even if the site refuses, or if it is the site's last server. */
   readonly isForced: boolean;
   readonly isDryRun: boolean;
 }
 
-/** The MUX goes first, so that it hands its VIPs over. */
+/** Roles that forward packets, in the order of stopping. The MUX is first, so that others take over its VIPs. */
 const FORWARDERS = ["mux", "host"] as const;
 
 export async function leave(deps: Dependencies, { isForced, isDryRun }: LeaveRequest): Promise<void> {
@@ -53,10 +53,10 @@ export async function leave(deps: Dependencies, { isForced, isDryRun }: LeaveReq
 }
 
 /**
- * - `agreed`: the site will let the server go.
- * - `last`: it has no other server.
- * - `unheard`: it refuses, does not answer, or cannot be asked.
- * - `alone`: there is no site to tell.
+ * - `agreed`: the site will remove the server.
+ * - `last`: the site has no other server.
+ * - `unheard`: the site refuses, does not answer, or cannot be asked.
+ * - `alone`: the site was never started, or an interrupted run is already cleaning up.
  */
 type Parting = "agreed" | "last" | "unheard" | "alone";
 
@@ -81,8 +81,8 @@ async function askSite({ site, progress }: Dependencies, setup: Setup, isForced:
 }
 
 /**
- * Takes the server out of the site, and returns lines about the site without it. If the site refuses after all, the
- * server serves as before.
+ * Removes the server from the site, and returns lines to print about the remaining site. If the site refuses after all,
+ * the server's processes are started again.
  */
 async function part(deps: Dependencies, setup: Setup): Promise<readonly string[]> {
   const { name } = setup;
@@ -97,14 +97,14 @@ async function part(deps: Dependencies, setup: Setup): Promise<readonly string[]
     const { voters } = await site.leave({});
     return aftermathOf(setup, outlook, voters);
   } catch (caught) {
-    if (caught instanceof AnantaError && caught.outcomeUnknown) throw caught; // the site may refuse its processes
+    if (caught instanceof AnantaError && caught.outcomeUnknown) throw caught; // it may have been removed
     for (const role of present.toReversed()) await processes.start(role);
     if (isDrained) await site.undrain(name).catch(() => deps.warn(`${name} stays drained; run: ananta restart`));
     throw caught;
   }
 }
 
-/** Null: the site does not say. Only a server with the role `manager` may ask. */
+/** Returns null if the site does not answer, or if this server lacks the role `manager`, which may ask. */
 async function outlookOf({ site }: Dependencies, { name, roles }: Setup): Promise<Outlook | null> {
   if (!roles.includes("manager")) return null;
   return site.outlookWithout(name).catch((caught: unknown) => {
@@ -127,14 +127,14 @@ function aftermathOf(
   return ["To see what the site survives, run on a Manager: ananta status", ...(roles.includes("host") ? [pools] : [])];
 }
 
-/** Undoes a first run of `init` or `join` that has failed for this `cause`. It warns if something must stay. */
+/** Undoes a first run of `init` or `join` that has failed for this `cause`. It warns if it cannot finish. */
 export async function takeBack(deps: Dependencies, cause: unknown): Promise<void> {
   const { server, site, warn } = deps;
   try {
     const setup = await readSetup(server);
     if (setup === null) return;
     const isJoin = setup.command === "join";
-    // The site may know the key, and only that key gets the name again.
+    // The join may have succeeded. Keep the key, because the site would refuse this name with any other key.
     if (isJoin && site.record() === null && cause instanceof AnantaError && cause.outcomeUnknown) return;
     // If the site does not answer, the next run finishes this one and needs no new token.
     if (isJoin) await site.leave({ dryRun: true });
@@ -145,7 +145,7 @@ export async function takeBack(deps: Dependencies, cause: unknown): Promise<void
   }
 }
 
-/** Goes from the stage "leaving" or "removing" to a bare server. */
+/** Finishes the stage "leaving" or "removing", after which the server is no longer set up. */
 export async function undo(deps: Dependencies, setup: Setup): Promise<void> {
   if (setup.stage === "leaving") {
     for (const role of FORWARDERS) await deps.processes.stop(role);

@@ -66,7 +66,7 @@ export const linuxServer = (): LocalServer => ({
 const naming = <Result>(verb: string, path: string, work: Promise<Result>): Promise<Result> =>
   work.catch((caught: unknown) => Promise.reject(failed(verb, path, caught)));
 
-/** The name is the same in every run, so that the next one removes what an interrupted one has left. */
+/** Temporary file of an atomic write. Its name is fixed, so that a later run removes what an interrupted one left. */
 const unfinished = (path: string): string => `${path}.new`;
 
 async function write(path: string, text: string): Promise<void> {

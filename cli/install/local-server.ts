@@ -54,7 +54,7 @@ interface Network {
   interfaceTowards(address: IpAddress): string | null;
   /** True if another program listens at this TCP port. */
   isTaken(address: IpAddress, port: number): Promise<boolean>;
-  /** Returns those of the addresses that other machines answer for, with their hardware addresses. */
+  /** Returns those of the addresses for which other devices answer, with their MAC addresses. */
   othersWith(interfaceName: string, addresses: readonly IpAddress[]): Promise<ReadonlyMap<IpAddress, string>>;
 }
 

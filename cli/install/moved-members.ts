@@ -1,4 +1,4 @@
-/** Lets pools follow a server whose address has changed. They name their members by address. */
+/** Updates the pools after a server's address has changed. Pools name their members by address. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
@@ -13,7 +13,7 @@ interface Move {
   readonly to: string;
 }
 
-/** Returns the names of the changed pools. A member that another host runs by now stays. */
+/** Returns the names of the changed pools. A member stays if another host has the old address by now. */
 export async function moveMembers(client: Client, { host, from, to }: Move): Promise<readonly string[]> {
   const own = (await client.read(operator.clusterStatus, {})).response.hosts.find(({ name }) => name === host);
   const tenant = own?.dipTenants[own.dips.indexOf(to)] ?? DEFAULT_TENANT;

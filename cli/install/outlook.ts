@@ -1,4 +1,4 @@
-/** State of the site after a server has left it. It is read before, because afterwards the site refuses the server. */
+/** Predicted state of the site without a server. It is read first, because the site refuses a server that has left. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import { backendsOf } from "../status/backends.js";

@@ -16,7 +16,7 @@ import { dataFoldersOf, firstSettingsOf, opsHostOf, processesOf, programOf, sett
 import type { Setup } from "./setup.js";
 import type { Dependencies } from "./dependencies.js";
 
-/** Maximum number of addresses of each range that are asked for. MUXes watch those that become VIPs. */
+/** Maximum number of addresses per range to check for conflicts. MUXes later check each address that becomes a VIP. */
 const PROBED_MAX = 1_024;
 
 /** Returns the named interface, else that towards `neighbour`, else that of the default route, else the only one. */
@@ -55,7 +55,7 @@ export async function checkUnused(server: LocalServer): Promise<void> {
   );
 }
 
-/** `record` is what the server would be in the site. */
+/** `record` is the result of a dry run of the enrolment. */
 export async function checkServer(deps: Dependencies, setup: Setup, record: ServerRecord): Promise<void> {
   const { server, warn } = deps;
   const roles = processesOf(record);
@@ -84,7 +84,7 @@ const isIn = (subnet: string, address: IpAddress): boolean => {
   return prefix !== null && prefixContains(prefix, address);
 };
 
-/** A MUX on another network would take its share of the VIPs, and no client would hear its answers. */
+/** Without BGP, a MUX outside the MUXes' subnet would take a share of the VIPs, but its ARP replies reach no client. */
 export const isOutsideMuxSubnet = ({ roles, address, choices: { muxSubnet } }: Setup): boolean =>
   roles.includes("mux") && muxSubnet !== null && !isIn(muxSubnet, address);
 
@@ -145,8 +145,8 @@ async function checkAddresses({ server, warn }: Dependencies, setup: Setup): Pro
 }
 
 /**
- * Tunnels and the messages of MUXes are taken before a firewall sees them, but the Managers have ordinary sockets. Only
- * another server could tell whether a firewall lets them pass, so this is a warning.
+ * Tunnel packets and MUX messages are received before the firewall, but the Managers use ordinary sockets. Only another
+ * server could test whether their ports are open, so this is only a warning.
  */
 async function firewallWarning(server: LocalServer): Promise<string | null> {
   const output = async (program: string, ...words: readonly string[]): Promise<string> =>

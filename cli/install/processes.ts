@@ -24,7 +24,7 @@ const WANTS_FOLDERS = ["multi-user", "timers"].map((target) => `${UNIT_FOLDER}/$
 
 /** Time in ms for a started process to serve. A Manager that joins may have to fetch a large snapshot. */
 const SERVING_MS = 60_000;
-/** Time in ms for it to hear of any Manager, which shows in these checks. */
+/** Time in ms for a started process to reach any Manager. The checks in `OF_CONTACT` fail until then. */
 const CONTACT_MS = 15_000;
 const OF_CONTACT = ["leader", "replica"];
 const POLL_MS = 100;
@@ -60,7 +60,7 @@ export class Processes {
     if (!hasSystemd || roles.length + files.length === 0) return;
     await this.run("systemd-sysusers", USERS_FILE);
     const isWanted = (unit: string): boolean => !keptStates.includes(states.get(unit) ?? "");
-    // The processes depend on these, and an interrupted run leaves them disabled. Only a mask keeps them off.
+    // The processes need the key units, which an interrupted run leaves disabled. So enable them unless masked.
     const keys =
       (await this.#server.list(UNIT_FOLDER)).includes(KEYS_PATH) &&
       KEY_UNITS.every((unit) => states.get(unit) !== "masked")
@@ -75,7 +75,7 @@ export class Processes {
     for (const folder of WANTS_FOLDERS) await this.#server.flush(folder);
   }
 
-  /** Says how an administrator keeps the process from starting; null: not at all. */
+  /** Returns how an administrator has switched the process off, or null. A disabled unit that runs counts as on. */
   async switchedOff(role: Role): Promise<"masked" | "disabled" | null> {
     const state = await this.#stateOf(unitOf(role));
     if (state !== "disabled") return state === "masked" ? state : null;
@@ -97,7 +97,7 @@ export class Processes {
     await this.#server.run("systemctl", "reset-failed", "ananta-*");
   }
 
-  /** Resolves when the process has started. Rejects with its last words if it cannot. */
+  /** Resolves when the process has started. Rejects with its last error from the journal if it cannot. */
   async start(role: Role, verb: "start" | "restart" = "start"): Promise<void> {
     if (!this.#server.hasSystemd) return;
     const started = await this.#server.run("systemctl", verb, unitOf(role));

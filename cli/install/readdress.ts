@@ -1,9 +1,9 @@
 /**
- * `readdress`: lets the site follow this server to the address that its interface has now (decision 171).
+ * `readdress`: updates the site and this server after its interface's address has changed (decision 171).
  *
  *     settings and record -> Manager -> the site's record and new certificates -> agent, MUX -> pools -> setup.json
  *
- * The Manager comes before the site, because the site may need its vote. `setup.json` keeps the former address until
+ * The Manager restarts first, because the site's update may need its vote. `setup.json` keeps the former address until
  * the end, so a run after an interruption performs all steps again.
  */
 import { endpointText } from "../../lib/core/address.js";
@@ -23,7 +23,7 @@ import { type Setup, writeSetup } from "./setup.js";
 import { installedServer, rolesText, type Dependencies } from "./dependencies.js";
 
 interface ReaddressRequest {
-  /** A Manager, for a server that finds none at the addresses that it knows. */
+  /** Address of a Manager, for a server that reaches none at its stored addresses. */
   readonly manager: IpAddress | undefined;
   readonly isDryRun: boolean;
 }
@@ -33,7 +33,7 @@ export async function readdress(deps: Dependencies, { manager, isDryRun }: Readd
   const { setup, record } = await installedServer(deps, "leave the site, and join again");
   const { name, address: from, choices } = setup;
   const [{ address: to }] = chooseInterface(server, setup.interface).addresses;
-  // The record has the address of an interrupted run.
+  // After an interrupted run, the record may have a third address.
   const formers = [...new Set([from, record.address])].filter((address) => address !== to);
   if (formers.length === 0 && manager === undefined) {
     say(`${name} still has the address ${to}. Nothing was changed.`);
@@ -76,7 +76,7 @@ export async function readdress(deps: Dependencies, { manager, isDryRun }: Readd
   if (choices.bgp !== null && roles.includes("mux")) say(`\n${routerSide(next, choices.bgp, choices.vipPrefixes)}`);
 }
 
-/** Refuses what can be known beforehand. No Manager may answer, because the only one may be that of this server. */
+/** Refuses a move that is known to fail. No answer is fine: the site's only Manager may be this server's. */
 async function checkSite({ server, site, progress }: Dependencies, { address, startedNodeId }: Setup): Promise<void> {
   progress("asking the Managers");
   const surveys = await site.survey();

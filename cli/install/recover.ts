@@ -3,7 +3,7 @@
  *
  *     plan -> consent -> stop Manager -> new data folder -> manager.json -> start Manager -> remove the lost servers
  *
- * (R1) Writing `manager.json` decides. A run that ends before it has changed nothing, and the next one asks again.
+ * (R1) Writing `manager.json` is the commit point. A run that ends earlier has no effect, and the next one asks again.
  *      After it, `recovery` in `setup.json` lets the next run finish.
  * (R2) MUX and Host Agent are not touched, and the former data folder stays as it is.
  * (R3) Where another server has recovered the site, the command gives this one a new Manager instead.
@@ -26,14 +26,14 @@ import { installedServer, type Dependencies } from "./dependencies.js";
 export interface RecoverRequest {
   /** Path of a backup. Default: the data of this server's Manager. */
   readonly from?: string;
-  /** The new epoch. Default: the first that this server has not heard of. */
+  /** The new cluster epoch. Default: one above the highest that this server has seen. */
   readonly epoch?: number;
   readonly yes?: boolean;
   readonly dryRun?: boolean;
 }
 
 const FILE = settingsFileOf("manager");
-/** Time in ms in which the MUX or agent of a server that runs has found the new Manager. */
+/** Time in ms for the MUX or agent of a running server to connect to the new Manager. */
 const CONNECT_MS = 3_000;
 
 const settingsIn = (text: string): ManagerSettings =>
@@ -46,7 +46,7 @@ export async function recover(deps: Dependencies, request: RecoverRequest): Prom
   const { server, site, say } = deps;
   const { setup, record } = await installedServer(deps, "follow docs/reference/operations.md to restore by hand");
   const text = await server.read(FILE);
-  if (record.nodeId !== setup.startedNodeId) return rejoin(deps, site.managers()[0] ?? "", request); // it was interrupted
+  if (record.nodeId !== setup.startedNodeId) return rejoin(deps, site.managers()[0] ?? "", request); // unfinished join
   const isSpare = text === null && record.roles.includes("manager");
   const recovered = isSpare ? newerThan(record, await site.survey()) : undefined;
   if (recovered !== undefined) return rejoin(deps, recovered.endpoint, request);
@@ -77,7 +77,7 @@ export async function recover(deps: Dependencies, request: RecoverRequest): Prom
   if (request.yes !== true) {
     if (!(await server.confirm("Recover the site?")))
       throw new AnantaError("FAILED_PRECONDITION", "nothing was changed; to agree without a question, add --yes");
-    // The question may have been open for long.
+    // Plan again, because the site may have changed while the prompt was open.
     const { clusterEpoch, lost } = await planOf(deps, { setup, former, surveys: await site.survey(), ...request });
     plan = { ...plan, clusterEpoch, lost: plan.lost.filter((name) => lost.includes(name)) };
   }
@@ -91,7 +91,7 @@ function unchanged({ say }: Dependencies, line: string): ExitCode {
   return EXIT.ok;
 }
 
-/** (R3) */
+/** (R3) Joins the recovered site with a new Manager. */
 async function rejoin(
   deps: Dependencies,
   endpoint: string,
@@ -127,7 +127,7 @@ async function planOf(
   return recoveryPlan({ name: setup.name, nodeId: former.nodeId, surveys, servers, backup, ...epochs });
 }
 
-/** (R1) The former Manager may be unable to start: its data may be the reason for the recovery. */
+/** (R1) Restarts the former Manager. A failure only warns: its damaged data may be the reason for the recovery. */
 const startAgain = ({ processes, warn }: Dependencies): Promise<void> =>
   processes.start("manager").catch((caught: unknown) => warn(AnantaError.from(caught).message));
 
@@ -140,7 +140,7 @@ async function beginEpoch(
   const { server, site, processes } = deps;
   const former = settingsIn(text);
   const usual = `${DATA_FOLDER}/manager-${clusterEpoch}`;
-  // An operator may have named the former folder after the node id.
+  // The former folder may have the same name, if an operator has named it after the node id.
   const dataFolder = `${former.dataFolder}/`.startsWith(`${usual}/`)
     ? `${DATA_FOLDER}/manager-0${clusterEpoch}`
     : usual;

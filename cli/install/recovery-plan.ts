@@ -1,4 +1,4 @@
-/** [pure] Decides from the answers of the Managers whether this server may recover the site, and says what it costs. */
+/** [pure] Decides from the answers of the Managers whether this server may recover the site, and lists what is lost. */
 import type { Survey } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
@@ -12,30 +12,30 @@ export interface Situation {
   readonly surveys: readonly Survey[];
   /** Empty if no Manager answers. */
   readonly servers: readonly { readonly name: string; readonly nodeId: number }[];
-  /** Null: the state is that of this server's Manager. */
+  /** Backup to restore; null: the data of this server's Manager is used. */
   readonly backup: { readonly path: string; readonly index: number; readonly clusterEpoch: number } | null;
   /** Epoch of this server's Manager. */
   readonly clusterEpoch: number;
-  /** Epochs that its MUX and Host Agent have followed. They may have seen a recovery that the Manager has missed. */
+  /** Epochs that this server's MUX and Host Agent have seen. They may know of a recovery that its Manager missed. */
   readonly heardEpochs: readonly number[];
   /** The new epoch, if the operator has chosen it. */
   readonly epoch?: number | undefined;
 }
 
 export interface RecoveryPlan {
-  /** The new epoch. It is above all known ones, because its indexes and generations follow from it (decision 227). */
+  /** The new epoch. It exceeds all known epochs, because log indexes and generations derive from it (decision 227). */
   readonly clusterEpoch: number;
-  /** Servers with a Manager that give no sign of life. */
+  /** Names of the other servers with a Manager that seem dead: they neither answer nor refuse the connection. */
   readonly lost: readonly string[];
   readonly lines: readonly string[];
 }
 
-/** Maximum lead of a heard epoch that is believed. MUX and agent are trusted less, and must not use up all epochs. */
+/** An epoch from a MUX or agent is trusted only this far ahead, so that a faulty one cannot use up all epochs. */
 const HEARD_LEAD_MAX = 100;
 
 /**
- * Returns the replica whose log Raft would prefer (§5.4.1). Its commit index says less: a follower may hold an
- * acknowledged entry without knowing that. Only that index is known of release 0.4.0 and older.
+ * Returns the replica with the most up-to-date log (Raft §5.4.1). The commit index is a weaker test: a follower may
+ * hold a committed entry without knowing that. Release 0.4.0 and older report only the commit index.
  */
 function bestSurvivor(replicas: readonly ReplicaRow[]): ReplicaRow | undefined {
   const isLogKnown = replicas.every(({ answer }) => !answer?.commitIndex || answer.lastIndex > 0);
@@ -61,7 +61,7 @@ function lastEpochOf({ heardEpochs, epoch }: Situation, stateEpoch: number): num
   return last;
 }
 
-/** Throws FAILED_PRECONDITION if the site needs no recovery, or not here. */
+/** Throws FAILED_PRECONDITION if the site needs no recovery, or another server should perform it. */
 export function recoveryPlan(situation: Situation): RecoveryPlan {
   const { name, nodeId, surveys, servers, backup } = situation;
   const { replicas, leader } = clusterView(surveys, 0);
@@ -81,7 +81,7 @@ export function recoveryPlan(situation: Situation): RecoveryPlan {
       "FAILED_PRECONDITION",
       "the Manager of this server does not answer, or has no state; start it, or name a backup with --from",
     );
-  // All survivors choose the same one, so that two of them cannot begin the same epoch. Ties go to the lowest id.
+  // All survivors choose the same replica, so that no two begin the same epoch. Ties go to the lowest node id.
   const best = bestSurvivor(replicas);
   if (backup === null && best !== undefined && best.nodeId !== nodeId)
     throw new AnantaError(

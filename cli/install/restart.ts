@@ -1,4 +1,4 @@
-/** `restart`: lets the processes of a server run the installed build, while the other servers serve. */
+/** `restart`: restarts a server's processes with the installed build, while the other servers carry the traffic. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { readSettings } from "../../lib/runtime/settings.js";
@@ -21,7 +21,7 @@ export async function restart(deps: Dependencies): Promise<void> {
   else deps.say(roles.length === 0 ? "Nothing was restarted." : `${setup.name} serves again as ${rolesText(roles)}.`);
 }
 
-/** Roles to restart, with the checks that may fail afterwards: a restart need not mend the site. */
+/** Roles to restart, each with the readiness checks that may fail afterwards, usually because they failed before. */
 export type RestartPlan = ReadonlyMap<Role, ReadonlySet<string>>;
 
 /** Rejects if a process would not start again. */

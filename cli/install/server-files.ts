@@ -19,7 +19,7 @@ import { hasRoleKeys, SETTINGS_FOLDER, type Setup } from "./setup.js";
 export const DATA_FOLDER = "/var/lib/ananta";
 export const UNIT_FOLDER = "/etc/systemd/system";
 export const USERS_FILE = "/etc/sysusers.d/ananta.conf";
-/** Tells a Manager's first start to begin a site or to join one (systemd-units.ts). */
+/** Environment file that makes a Manager's first start bootstrap a site or join one (systemd-units.ts). */
 export const FIRST_START_FILE = `${SETTINGS_FOLDER}/first-start.env`;
 
 export const KEYS_PATH = "ananta-keys.path";
@@ -28,7 +28,7 @@ export const KEYS_SERVICE = "ananta-keys.service";
 export const programOf = (role: Role): string => `ananta-${ROLE_FACTS[role].program}`;
 export const settingsFileOf = (role: Role): string => `${SETTINGS_FOLDER}/${ROLE_FACTS[role].program}.json`;
 
-/** Roles whose process runs here. A server that may run a Manager has none while the site has enough of them. */
+/** Roles whose process runs here. A server with the role `manager` runs none while the site has enough Managers. */
 export const processesOf = ({ roles, nodeId }: ServerRecord): readonly Role[] =>
   ROLES.filter((role) => roles.includes(role) && (role !== "manager" || nodeId > 0));
 
@@ -39,7 +39,7 @@ export async function dataFoldersOf(server: LocalServer, only?: Role): Promise<r
   return names.filter((name) => programs.includes(name.replace(/-\d+$/, ""))).map((name) => `${DATA_FOLDER}/${name}`);
 }
 
-/** Address of the listeners for metrics. The server's own would keep the MUX from starting after it has changed. */
+/** Listen address for metrics. With the server's own address, the MUX would not start after that address changes. */
 export const opsHostOf = ({ choices }: Setup): IpAddress =>
   (choices.metrics === true ? "0.0.0.0" : "127.0.0.1") as IpAddress;
 
@@ -77,8 +77,8 @@ export function firstSettingsOf(setup: Setup, record: ServerRecord, role: Role):
 }
 
 /**
- * Returns the files that are missing or outdated, with absolute paths. Settings that exist belong to the operator: they
- * stay, and the units follow them. Only the paths of the keys follow `setup`, because the user does.
+ * Returns the files that are missing or outdated, with absolute paths. Existing settings belong to the operator: they
+ * stay, and the units are derived from them. Only the key paths follow `setup`, as the units' Unix users do.
  */
 export async function filesToWrite(
   server: LocalServer,
@@ -118,8 +118,8 @@ const keyUnits = (roles: readonly Role[]): readonly RenderedFile[] =>
     : [];
 
 /**
- * Returns null for a text from which no unit can be made. A shared user may write the file, so a folder's name
- * must not be able to add a line to a unit.
+ * Parses a settings file; null: no unit can be made from it. The processes' shared Unix user may write the file, so
+ * `dataFolder` must not be able to inject a line into a unit.
  */
 function settingsIn(text: string): Settings | null {
   try {

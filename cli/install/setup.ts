@@ -3,7 +3,7 @@
  * before anything else and removed after everything else, so the next command knows what an interrupted one has left.
  *
  *     none --init, join--> installing --it serves--> installed --leave--> removing --> none
- *                              '--failure--> leaving --the site has let it go--^
+ *                              '--failure--> leaving --the site has removed it-^
  */
 import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -18,9 +18,9 @@ export const SETUP_FILE = `${SETTINGS_FOLDER}/setup.json`;
 const siteChoices = z.object({
   /** Null: the MUXes answer ARP and neighbour discovery. */
   bgp: z.object({ routers: z.array(ipAddress), routerAsn: z.number(), asn: z.number() }).nullable(),
-  /** Prefixes that contain the first addresses for VIPs, for the filters of routers. */
+  /** Prefixes that cover the `--addresses` of `init`, for the route filters of routers. */
   vipPrefixes: z.array(z.string()),
-  /** Subnet of all MUXes without BGP; null: not known. */
+  /** Subnet that all MUXes must be in if the site has no BGP; null: not known. */
   muxSubnet: z.string().nullable(),
   /** True: the processes show their metrics to the network. */
   metrics: z.boolean().optional(),
@@ -41,9 +41,9 @@ const setup = z.object({
   certificateSeconds: z.number().nullable(),
   /** Node id of the Manager whose first start is over; 0: none. */
   startedNodeId: z.number().int(),
-  /** Keys and users of MUX and Host Agent (`sync-keys.ts`). Absent: they share those of the server. */
+  /** Progress of giving MUX and Host Agent their own keys and users (`sync-keys.ts`). Absent: not begun. */
   roleKeys: z.enum(["switching", "separate", "reverting", "failed"]).optional(),
-  /** Failed checks of each role before a restart that has not succeeded yet. Its repetition excuses only these. */
+  /** Checks of each role that failed before an unfinished restart. A repeated restart tolerates only these. */
   excused: z.partialRecord(z.enum(ROLES), z.array(z.string())).optional(),
   /** Present while `recover` is under way: its epoch, and the servers that it removes. */
   recovery: z.object({ clusterEpoch: z.number().int(), lost: z.array(z.string()).readonly() }).optional(),
@@ -66,7 +66,7 @@ export async function writeSetup(server: LocalServer, next: Setup): Promise<Setu
   return next;
 }
 
-/** `text` is what the first server has stored in the site. Without it, MUXes use no router. */
+/** Parses the choices that the first server has stored in the site. If they are missing, MUXes use no BGP. */
 export const choicesIn = (text: string): SiteChoices =>
   parsed(siteChoices, text) ?? { bgp: null, vipPrefixes: [], muxSubnet: null };
 

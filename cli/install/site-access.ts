@@ -28,22 +28,22 @@ import type { Shell } from "../terminal/shell.js";
 import { type Outlook, outlookWithout } from "./outlook.js";
 import { workingHosts } from "../../lib/objects/member-cause.js";
 
-/** Number of servers to which the printed token gives all rights: with the first one, all Managers of a site. */
+/** Number of servers that may join as Managers with the printed token. With the first server, that makes five. */
 const FURTHER_MANAGERS = 4;
 
 type Without<Call extends (options: never) => unknown> = Omit<Parameters<Call>[0], "folder">;
 
-/** Each change may be repeated. */
+/** All changes are idempotent. */
 export interface SiteAccess {
   /** Null: this server has neither founded nor joined a site. */
   record(): ServerRecord | null;
   found(options: Without<typeof foundSite>): Promise<ServerRecord>;
-  /** Records the first server. Its Manager must run. */
+  /** Adds the first server to the site's list of servers. Its Manager must be running. */
   registerFounder(): Promise<void>;
   join(options: Without<typeof joinSite>): Promise<ServerRecord>;
   /** Rejects with `facts.isLast` on the last server of a site. */
   leave(options: Without<typeof leaveSite>): ReturnType<typeof leaveSite>;
-  /** Feature level that the processes have heard of while they share the server's folder; 0: below 9. */
+  /** The site's feature level, as stored by the processes in the server's shared folder; 0: below 9, or unknown. */
   heardLevel(): number;
   /** Newest cluster epoch that each process of this server has followed; 0: none. */
   heardEpochs(): readonly number[];
@@ -67,13 +67,13 @@ export interface SiteAccess {
   /** Replaces this server's record, and its list of the Managers. */
   amend(record: ServerRecord, managers: readonly string[]): Promise<void>;
   survey(): Promise<readonly Survey[]>;
-  /** Needs no majority. */
+  /** Lists the site's servers. It needs no majority. */
   servers(): Promise<readonly Pick<ananta.v1.Server, "name" | "nodeId" | "roles">[]>;
-  /** True if the CA was rotated after the backup from which the state is. */
+  /** True if the site was restored from a backup that is older than the last CA rotation. */
   needsRotation(): Promise<boolean>;
-  /** Returns the places in pools that the server had. */
+  /** Removes a server from the site, and returns its pool memberships. */
   removeServer(name: string): Promise<readonly Membership[]>;
-  /** Gives the members at one address another one. Returns the names of their pools. */
+  /** Changes the address of a host's pool members. Returns the names of the changed pools. */
   moveMembers(move: Parameters<typeof moveMembers>[1]): Promise<readonly string[]>;
   backupFacts(path: string): Promise<SnapshotFileFacts>;
   /** Makes the data folder of `next` from a backup, or from the folder of a stopped Manager. */
@@ -88,7 +88,7 @@ const SURVEY_MS = 5_000;
 
 const quietEnv = () => createNodeEnv({ logLevel: "silent" });
 
-/** Options and variables that name other Managers do not count: the commands concern this server's site. */
+/** Ignores options and variables that name other Managers: these commands always act on this server's site. */
 export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
   const folder = SERVER_FOLDER;
   let made: Client | null = null;

@@ -1,13 +1,13 @@
 /**
- * `sync-keys`: what only root can do for the keys of MUX and Host Agent (decision 175). It keeps their folders in step
- * with that of the server. On a server from before feature level 9, it first gives them their keys and users:
+ * `sync-keys`: updates the key folders of MUX and Host Agent from the server's folder, which needs root (decision 175).
+ * On a server that was set up before feature level 9, it first gives them their own keys and Unix users:
  *
  *     shared --its turn--> switching --they serve--> separate
  *                              '--failure--> reverting --> failed --an operator runs the command--> switching
  *
- * (S1) Servers take turns, so that the others serve meanwhile. An operator chooses the moment, as for `restart`.
+ * (S1) Unattended runs take turns, so that the other servers serve meanwhile. An operator's run starts at once.
  * (S2) A failure may have the same cause on all servers, so it is undone, and not tried again unattended.
- * (S3) `setup.json` has each state before its work begins. A run after an interruption repeats that work, at once.
+ * (S3) Each state is written to `setup.json` before its work begins. The next run redoes interrupted work at once.
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
@@ -19,9 +19,9 @@ import { processesOf } from "./server-files.js";
 import { readSetup, writeSetup } from "./setup.js";
 import { exclusively, installedServer, type Dependencies } from "./dependencies.js";
 
-/** Interval in ms of the questions for the turn. */
+/** Time in ms between two requests for this server's turn to restart. */
 const ASK_MS = 5_000;
-/** Time in ms in which the Managers notice a host that gets no packets. They then give no further turn. */
+/** Time in ms in which the Managers notice a host that gets no packets. They then let no other server restart. */
 const SETTLE_MS = 3_000;
 const REMEDY = "its processes share one key";
 
@@ -65,11 +65,11 @@ async function untilTurn({ site, processes, say }: Dependencies): Promise<void> 
 }
 
 async function keepInStep(deps: Dependencies, record: ServerRecord): Promise<ExitCode> {
-  // The folders come last, because systemd overlooks changes during this run.
+  // The folders are synchronized last, because systemd ignores changes of the watched files while this command runs.
   const tell = (): Promise<string> => deps.site.separateKeys({ done: true });
   const told = await tell().catch(() => null);
   await deps.site.syncFolders(record);
-  if (told === null) await tell(); // the server may know a new CA by now
+  if (told === null) await tell(); // retry: the folder may have a new CA by now
   return said(deps, `Each role of ${record.name} has its own key and user.`);
 }
 

@@ -1,7 +1,7 @@
 /** Asks the user for yes or no. Without a terminal the answer is no. */
 import { createInterface } from "node:readline";
 
-/** Ctrl-C and Ctrl-D call `cancelled`, and count as no. Readline takes the keys, so there is no signal. */
+/** Ctrl-C and Ctrl-D call `cancelled`, and count as no. Readline consumes Ctrl-C, so no SIGINT is raised. */
 export function confirm(question: string, cancelled?: () => void): Promise<boolean> {
   if (!process.stdin.isTTY) return Promise.resolve(false);
   const lines = createInterface({ input: process.stdin, output: process.stderr });

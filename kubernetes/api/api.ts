@@ -20,7 +20,7 @@ export interface WatchEvent {
   readonly object: unknown;
 }
 
-/** Life of one watch in s. A server may send nothing in all that time; a longer silence shows a dead connection. */
+/** Duration of one watch in s. The server may send nothing that long; a longer silence means a dead connection. */
 export const WATCH_SECONDS = 60;
 
 export const UNAUTHORIZED = 401;
@@ -31,14 +31,14 @@ export const CONFLICT = 409;
 export const GONE = 410;
 export const TOO_MANY_REQUESTS = 429;
 
-/** A longer `Retry-After`, as of a proxy's maintenance page, must not stop the controller for hours. */
+/** Cap on `Retry-After`, so that a proxy's maintenance page cannot stop the controller for hours. */
 const RETRY_AFTER_SECONDS_MAX = 300;
 
 export class ApiError extends Error {
   override readonly name = "ApiError";
   /** HTTP status. */
   readonly status: number;
-  /** Time in ms before which the server wants no further request; 0: it names none. */
+  /** Time in ms to wait before the next request, from `Retry-After`; 0: the server gave none. */
   readonly retryAfterMs: number;
 
   constructor(status: number, message: string, retryAfterSeconds = 0) {

@@ -12,10 +12,13 @@ interface Reference {
   readonly uid: string;
 }
 
-/** Longest message of an Event that the API server is sure to take. */
+/** Longest message of an Event that the API server is sure to accept. */
 const MESSAGE_MAX = 1_024;
 
-/** Tells of a new condition. Never rejects: an Event is not worth a second try, because the condition says the same. */
+/**
+ * Posts an Event for a changed condition or a notice: Normal if `status` is "True", else Warning. A failure is only
+ * logged. A condition then still shows in the status, but a notice is lost.
+ */
 export async function postEvent(
   { clock, log }: ControllerEnv,
   api: KubernetesApi,

@@ -8,7 +8,7 @@ import { Agent, request, type RequestOptions } from "node:https";
 import { AnantaError } from "../../lib/core/errors.js";
 import { ApiError, type KubernetesApi, messageOf, type PatchType, WATCH_SECONDS, type WatchEvent } from "./api.js";
 
-/** Longest silence in ms of the server during a request. */
+/** Idle timeout in ms of a request. */
 const REQUEST_SILENCE_MS = 10_000;
 const WATCH_SILENCE_MS = WATCH_SECONDS * 1_000 + REQUEST_SILENCE_MS;
 
@@ -16,7 +16,7 @@ interface Access {
   readonly server: string;
   /** True if `sign` also sets an agent that must be used. */
   readonly hasProxy: boolean;
-  /** Adds the credentials and the server's authority to a request. */
+  /** Adds the credentials and the server's CA to a request. */
   sign(options: RequestOptions): Promise<void>;
 }
 
@@ -28,7 +28,7 @@ export class HttpsApi implements KubernetesApi {
     this.#access = access;
   }
 
-  /** Uses the file, or with null the service account of the pod. It never looks for a kubeconfig by itself. */
+  /** Uses the kubeconfig file, or the pod's service account if it is null. It never searches for a kubeconfig. */
   static async open(kubeconfig: string | null): Promise<HttpsApi> {
     if (kubeconfig === null && process.env["KUBERNETES_SERVICE_HOST"] === undefined)
       throw new AnantaError("INVALID_ARGUMENT", "this is not a pod; name the cluster with --kubeconfig FILE");
@@ -49,7 +49,7 @@ export class HttpsApi implements KubernetesApi {
     const { server = "", proxyUrl } = config.getCurrentCluster() ?? {};
     if (!server.startsWith("https://"))
       throw new AnantaError("INVALID_ARGUMENT", "the current context of the kubeconfig names no server with https://");
-    const { openTokenFile } = await import("./token-file.js"); // pods do without a parser of YAML
+    const { openTokenFile } = await import("./token-file.js"); // loaded late: pods need no YAML parser
     const token = kubeconfig === null ? null : await openTokenFile(kubeconfig, config.getCurrentUser()?.name);
     return new HttpsApi({
       server: server.replace(/\/$/, ""),
@@ -87,7 +87,7 @@ export class HttpsApi implements KubernetesApi {
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const sent = request(server + path, hasProxy ? options : { ...options, agent: this.#agent }, resolve);
       sent.on("timeout", () => sent.destroy(new Error(`${server} is silent`))).on("error", reject);
-      // Without it Node.js sends the body of a DELETE without a length.
+      // Without this, Node.js sends the body of a DELETE with neither a length nor chunked encoding.
       if (body !== undefined) sent.useChunkedEncodingByDefault = true;
       sent.end(body === undefined ? undefined : JSON.stringify(body));
     });
@@ -98,7 +98,7 @@ export class HttpsApi implements KubernetesApi {
   }
 }
 
-/** Seconds of the header, which may also have a date (RFC 9110 §10.2.3). NaN: it has neither. */
+/** Returns `Retry-After` in seconds. The header has seconds or a date (RFC 9110 §10.2.3); NaN if it has neither. */
 function retryAfterOf({ headers: { "retry-after": after = "", date = "" } }: IncomingMessage): number {
   return /^\d+$/.test(after) ? Number(after) : (Date.parse(after) - Date.parse(date)) / 1_000;
 }

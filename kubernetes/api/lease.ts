@@ -3,7 +3,7 @@
  *
  * (L1) Clocks of different machines are never compared. A candidate takes the Lease when it has itself seen no change
  *      of it for the Lease's duration.
- * (L2) The holder counts from before it sent its renewal, and stops earlier than a candidate may begin.
+ * (L2) The holder measures its time from before it sent its renewal, and stops before a candidate may take over.
  * (L3) Each write names the resource version that was read, so that only one of two candidates succeeds.
  */
 import type { Timer } from "../../lib/runtime/env.js";
@@ -13,7 +13,7 @@ import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND, retryAft
 export interface LeaseOptions {
   readonly namespace: string;
   readonly name: string;
-  /** Name of this replica, which no other one has. */
+  /** Unique name of this replica. */
   readonly holder: string;
 }
 
@@ -27,7 +27,7 @@ interface Lease {
   };
 }
 
-/** Work of the holder, which ends soon after the signal. */
+/** Work to run while holding the Lease. It must end soon after the signal aborts. */
 type Work = (signal: AbortSignal) => Promise<void>;
 
 const DURATION_SECONDS = 15;
@@ -43,7 +43,7 @@ export class Election {
   #term: { readonly end: AbortController; expiry: Timer } | null = null;
   /** Resolves when the work of all terms has ended. */
   #worked: Promise<void> = Promise.resolve();
-  /** Reason why the last attempt did not reach the Lease; null: it did. */
+  /** Error of the last attempt to read or write the Lease; null: none. */
   problem: string | null = "the Lease has not been read yet";
 
   constructor(env: ControllerEnv, api: KubernetesApi, options: LeaseOptions) {
@@ -56,7 +56,7 @@ export class Election {
     return this.#term !== null;
   }
 
-  /** Runs `work` whenever this replica holds the Lease. When the signal ends that, it frees the Lease for the next. */
+  /** Runs `work` whenever this replica holds the Lease. When the signal aborts, it releases the Lease. */
   async run(signal: AbortSignal, work: Work): Promise<void> {
     const { clock, log } = this.#env;
     while (!signal.aborted) {

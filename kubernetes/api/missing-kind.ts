@@ -1,11 +1,11 @@
-/** A kind whose definition may not be installed. It then has no resources, and is listed again now and then. */
+/** Support for a kind whose CRD may not be installed. The kind then counts as empty, and is listed periodically. */
 import { type ControllerEnv, pause } from "../pause.js";
 import { ApiError, FORBIDDEN, GONE, hasStatus, type KubernetesApi, NOT_FOUND } from "./api.js";
 
 /** Time in ms between two lists of a kind that is missing. */
 const AGAIN_MS = 5_000;
 
-/** Returns the API for the `Reflector` of one such kind. Calls `forbidden` when a list fails for lack of the right. */
+/** Wraps `api` for the `Reflector` of one such kind. Calls `forbidden` when a list fails with status 403. */
 export function emptyIfMissing({ clock }: ControllerEnv, api: KubernetesApi, forbidden: () => void): KubernetesApi {
   let isMissing = false;
   return {

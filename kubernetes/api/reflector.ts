@@ -1,7 +1,7 @@
 /**
- * A copy of all resources of one kind: a list in pages, then a watch, and a new list when the server refuses to go
- * on with the watch. While the server is away, the copy stays as it is. A list that fails halfway changes nothing, so
- * a resource leaves the copy only if the server has said that it is gone.
+ * A cache of all resources of one kind: a list in pages, then a watch, and a new list if the watch cannot resume. While
+ * the server is unreachable, the cache stays as it is. A list that fails halfway changes nothing, so a resource leaves
+ * the cache only if the server has reported it as gone.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { backOff, type ControllerEnv } from "../pause.js";
@@ -53,11 +53,11 @@ interface Status {
   readonly details?: { readonly retryAfterSeconds?: number };
 }
 
-/** True for an event that cannot be read, and for a refusal. A lost connection or a busy server needs no new list. */
+/** True if resuming the watch would fail again: an event is malformed, or the server refuses with other than 429. */
 const wouldFailAgain = (caught: unknown): boolean =>
   caught instanceof SyntaxError || (caught instanceof ApiError && caught.status !== TOO_MANY_REQUESTS);
 
-/** Resources in one answer. Only one page at a time is in memory with all its fields. */
+/** Number of resources per page of a list. Only one page at a time is in memory with all its fields. */
 const PAGE_SIZE = 500;
 /** A watch that ends sooner than this many ms counts as a failure, so that the next one waits. */
 const WATCH_MIN_MS = 1_000;
@@ -84,7 +84,7 @@ export class Reflector<Raw extends Resource, Item> {
   readonly #api: KubernetesApi;
   readonly #source: Source<Raw, Item>;
   readonly #items = new Map<string, Item>();
-  /** Resource version of the copy; null: a list must come next. */
+  /** Resource version of the cache; null: a list must come next. */
   #version: string | null = null;
 
   constructor(env: ControllerEnv, api: KubernetesApi, source: Source<Raw, Item>) {
@@ -97,7 +97,7 @@ export class Reflector<Raw extends Resource, Item> {
     return this.#items;
   }
 
-  /** Follows the server until the signal ends it. Calls `listed` after each complete list. */
+  /** Lists and watches until the signal aborts. Calls `listed` after each complete list. */
   async run(signal: AbortSignal, listed: () => void): Promise<void> {
     let failures = 0;
     while (!signal.aborted) {

@@ -11,7 +11,7 @@ interface Kubeconfig {
 
 /**
  * Returns a function that reads the present token, or null if the user has no such file. As in client-go, the last
- * token stays while the file is missing or empty. Throws INVALID_ARGUMENT if there is no first one.
+ * token stays while the file is missing or empty. Throws INVALID_ARGUMENT if the first read fails.
  */
 export async function openTokenFile(kubeconfig: string, user?: string): Promise<(() => Promise<string>) | null> {
   const { users } = parse(await readFile(kubeconfig, "utf8")) as Kubeconfig;

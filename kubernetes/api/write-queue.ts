@@ -2,8 +2,8 @@
  * Requests to the API server that run beside the passes, so that a slow server delays no change of the site. At most
  * one request waits for each key: the newest. One that fails is repeated, unless its resource has changed or is gone.
  *
- * A policy or a webhook may refuse or delay all writes in one namespace. Namespaces therefore take turns, and none gets
- * all writers. Each repeats its failed requests one at a time, beside the new ones.
+ * A policy or a webhook may refuse or delay all writes in one namespace. Namespaces are therefore served round-robin,
+ * and none gets all writers. Each retries its failed requests one at a time, in parallel with its new requests.
  */
 import { backOff, type ControllerEnv, pause } from "../pause.js";
 import { CONFLICT, hasStatus, messageOf, NOT_FOUND, retryAfterMsOf } from "./api.js";
@@ -11,7 +11,7 @@ import { CONFLICT, hasStatus, messageOf, NOT_FOUND, retryAfterMsOf } from "./api
 type Send = () => Promise<unknown>;
 type Rank = "first" | "last";
 
-/** New requests at a time, and those of one namespace. */
+/** Maximum number of concurrent first attempts, in total and per namespace. */
 const WRITERS_MAX = 32;
 const NAMESPACE_WRITERS_MAX = 8;
 
@@ -22,7 +22,7 @@ interface Request {
   failures: number;
 }
 
-/** The requests of one namespace that wait. */
+/** The waiting requests of one namespace. */
 interface Lane extends Readonly<Record<Rank | "failed", Set<Request>>> {
   writers: number;
   isRepeating: boolean;
@@ -34,11 +34,11 @@ export class WriteQueue {
   readonly #signal: AbortSignal;
   /** Requests that wait or run, by key. */
   readonly #newest = { first: new Map<string, Request>(), last: new Map<string, Request>() };
-  /** By namespace, in the order of their turns. */
+  /** Queues by namespace, in round-robin order. */
   readonly #lanes = new Map<string, Lane>();
   #writers = 0;
 
-  /** `failure` is the log's event for a request that fails. */
+  /** `failure` is the message to log when a request fails. */
   constructor(env: ControllerEnv, failure: string, signal: AbortSignal) {
     this.#env = env;
     this.#failure = failure;
@@ -50,8 +50,8 @@ export class WriteQueue {
   }
 
   /**
-   * `key` is "namespace/name", or a name. Requests of the rank "last" wait until no other one of their namespace does.
-   * Null withdraws the request of this key and rank.
+   * `key` is "namespace/name", or a name. Requests of rank "last" wait until their namespace has none of rank "first".
+   * A `send` of null cancels the request with this key and rank.
    */
   set(key: string, send: Send | null, rank: Rank = "first"): void {
     const namespace = key.slice(0, key.indexOf("/") + 1);
@@ -79,7 +79,7 @@ export class WriteQueue {
     this.#writers--;
   }
 
-  /** Returns the next new request, and forgets the idle namespaces before it. */
+  /** Returns the next new request, and deletes the idle namespaces that it passes. */
   #take(): readonly [Lane, Request] | null {
     for (const [namespace, lane] of this.#lanes) {
       const [request] = lane.first.size > 0 ? lane.first : lane.last;
@@ -93,7 +93,7 @@ export class WriteQueue {
     return null;
   }
 
-  /** Those that have failed least often come first, so that one bad moment does not wait behind lasting refusals. */
+  /** Retries failed requests, fewest failures first, so that a transient error does not wait behind permanent ones. */
   async #repeat(lane: Lane): Promise<void> {
     lane.isRepeating = true;
     for (let failures = 1; lane.failed.size > 0;) {
@@ -106,7 +106,7 @@ export class WriteQueue {
     lane.isRepeating = false;
   }
 
-  /** Returns false after a failure, and only when the time is over that the server has asked for. */
+  /** Returns false after a failure, once the server's `Retry-After` has passed. */
   async #send(lane: Lane, request: Request): Promise<boolean> {
     const { key, rank } = request;
     const isNewest = (): boolean => this.#newest[rank].get(key) === request;

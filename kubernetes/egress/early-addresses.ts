@@ -1,8 +1,7 @@
 /**
- * The pods of the cluster, with addresses that their kubelets have not told yet. An agent finds a pod when its network
- * exists. The kubelet tells the address only after it has pulled the images and started all containers, and a
- * `postStart` hook that calls the outside would wait for itself. The Managers are therefore asked while a
- * selected pod has none.
+ * The pods of the cluster, with addresses that their kubelets have not reported yet. An agent finds a pod as soon as
+ * its network exists. The kubelet reports the address only after all containers have started, so a `postStart` hook
+ * that connects to the outside would deadlock. The Managers' DIPs are therefore polled while a selected pod lacks one.
  */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
@@ -13,13 +12,13 @@ import type { PodListener, PodView } from "../reconcile/pod-view.js";
 import type { Pod } from "../translate/pod.js";
 import type { EgressView } from "./view.js";
 
-/** Time in ms between two listings. It is a tenth of the time for which the newest pod has waited. */
+/** Bounds of the time in ms between two listings of the DIPs. Within them, it is a tenth of the newest pod's wait. */
 const GAP = { minMs: 100, maxMs: 5_000, ofWait: 0.1 };
-/** A listing has all DIPs of the tenant. The gap is at least this multiple of its time, which spares large sites. */
+/** The gap is at least this multiple of a listing's duration, which limits the load on large sites. */
 const GAP_PER_LISTING = 10;
 
 interface Waiting {
-  /** With the addresses that its agent has found. */
+  /** The pod, with the addresses that its agent has found. */
   readonly pod: Pod;
   readonly sinceMs: number;
 }
@@ -54,14 +53,14 @@ export class EarlyAddresses {
     this.#listeners.push(listener);
   }
 
-  /** Asks the Managers until the signal ends it. */
+  /** Polls the Managers for DIPs until the signal aborts. */
   async run(client: ObjectClient, tenant: string, signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#env;
     for (let listedMs = -Infinity; !signal.aborted;) {
       const startMs = clock.nowMs();
       if (startMs - listedMs > this.#gapMs()) {
         await this.#list(client, tenant).catch((caught: unknown) => {
-          log.debug("cannot list the DIPs", { error: messageOf(caught) }); // the kubelets tell the addresses later
+          log.debug("cannot list the DIPs", { error: messageOf(caught) }); // the kubelets report them later
         });
         listedMs = clock.nowMs();
       }
@@ -77,7 +76,7 @@ export class EarlyAddresses {
     for (const listener of this.#listeners) listener(before, after);
   }
 
-  /** An address that was found is checked now and then, because the kubelet may make the pod's network anew. */
+  /** Time in ms between listings. Found addresses are rechecked, because the kubelet may recreate a pod's network. */
   #gapMs(): number {
     let gapMs = Infinity;
     for (const { pod, sinceMs } of this.#waiting.values()) {
@@ -100,7 +99,7 @@ export class EarlyAddresses {
     } while (afterHostId > 0);
     const { policy } = this.#view;
     for (const [uid, { pod, sinceMs }] of this.#waiting) {
-      // A pod may have further interfaces. A pod that no rule selects is not checked again, so it gets no address.
+      // A pod may have several interfaces. A pod without an egress rule is not polled again, so it gets no address.
       const own = policy.rulesOf(pod)?.length ? (found.get(pod.identity) ?? []) : [];
       const all = own.flatMap((text) => parseIpAddress(text) ?? []);
       const isUnambiguous = policy.nodes !== null && new Set(all.map(familyOf)).size === all.length;

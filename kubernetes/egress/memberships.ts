@@ -1,4 +1,4 @@
-/** The pods of each rule, as a BackendPool. A change of one pod costs only the pools of its own rules. */
+/** The pods of each egress rule, as a BackendPool. A change of one pod rebuilds only the pools of its own rules. */
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -18,12 +18,12 @@ import type { EarlyAddresses } from "./early-addresses.js";
 import { FAMILIES, type Policy, type Rule } from "./policy.js";
 import type { EgressView } from "./view.js";
 
-/** All EgressAddresses are one group. The name of a group of Services ends in a hash, so none has this one. */
+/** The one group of all EgressAddresses. It cannot collide with a group of Services, whose name ends in a hash. */
 export const EGRESS_GROUP = "egress";
-/** Label of the objects of an EgressAddress, for people: its name, as far as a label can hold it. */
+/** Informational label on the objects of an EgressAddress: its name, cut to the length of a label. */
 const NAME_LABEL = "ananta/egress-address";
 
-/** No rule of a Vip leads to these pools, so their Maglev tables can be small. */
+/** `maxMembers` of these pools. They get no inbound traffic, so their Maglev tables can be small. */
 const PLANNED_MEMBERS = 1;
 
 export interface Membership {
@@ -39,7 +39,7 @@ export const labelsOf = (name: string): Readonly<Record<string, string>> => ({
 function metadataFor(owner: Owner, view: EgressView, { key, family }: Rule) {
   const service = view.service(key);
   const parts = [`egress/${key}`, family, "pool"] as const;
-  // Only administrators name an EgressAddress, and release 0.4.0 finds its Vip by this name after a rollback.
+  // A short name is safe, as only administrators create EgressAddresses. After a rollback, release 0.4.0 needs it.
   if (service === null) return metadataOf(owner, shortNameOf(owner, ...parts), labelsOf(key));
   return poolMetadata(owner, groupLabels(owner, service), ...parts);
 }
@@ -50,13 +50,13 @@ export class Memberships {
   readonly #owner: Owner;
   readonly #view: EgressView;
   readonly #pods: EarlyAddresses;
-  /** Policy by which `#selected` was made; null: it is out of date, and so are all groups with rules. */
+  /** Policy from which `#selected` was computed; null: it is out of date, and so are all groups with rules. */
   #policy: Policy | null = null;
   readonly #selected = new Map<Rule, Set<Pod>>();
   readonly #made = new Map<Rule, Membership>();
   /**
-   * Problems of the pods outside the networks that the settings name, by UID. Pods without a rule count, too: they
-   * show that the next selected pod will not be held, and calls to them would leave with a VIP.
+   * A problem for each pod outside the configured pod networks, by UID. Pods without a rule count too: they show that
+   * connections of the next selected pod will not be held, and connections to them would get a VIP as their source.
    */
   readonly #strays = { ipv4: new Map<string, Problem>(), ipv6: new Map<string, Problem>() };
   /** Groups of the Services with a rule, as `outdate` last saw them. */
@@ -94,7 +94,7 @@ export class Memberships {
     return service === null ? EGRESS_GROUP : groupOf(this.#owner, service);
   }
 
-  /** Says if the known pod networks are too few for the rules with this key. */
+  /** Returns a problem if a pod is outside the known pod networks, in a family of the rules with this key. */
   networkProblemOf(key: string): Problem | null {
     const rules = this.#view.policy.rules.filter((rule) => rule.key === key);
     if (rules.length > 0 && this.#policy === null) this.#selectAll();
@@ -102,7 +102,7 @@ export class Memberships {
     return rules.flatMap(({ family }) => strays[family] ?? [])[0] ?? null;
   }
 
-  /** `rule` is one of the view's present policy. */
+  /** `rule` must belong to the view's current policy. */
   of(rule: Rule): Membership {
     if (this.#policy === null) this.#selectAll();
     const made = this.#made.get(rule) ?? this.#make(rule);
@@ -154,7 +154,7 @@ export class Memberships {
 
   #make(rule: Rule): Membership {
     const { family } = rule;
-    // A pod that terminates may have left its address to a new one.
+    // A new pod may have reused the address of a terminating one.
     const newest = new Map<string, Pod>();
     for (const pod of this.#selected.get(rule) ?? []) {
       const dip = pod.addresses[family] ?? "";

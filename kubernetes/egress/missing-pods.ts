@@ -1,4 +1,4 @@
-/** Selected pods that no agent has found. Such a pod has no ports, so it is held, or leaves with its node's address. */
+/** Selected pods that no agent has found. Without SNAT ports, their connections are held or use the node's address. */
 import { isEqual } from "../../lib/core/equal.js";
 import { listed } from "../../lib/core/listed.js";
 import { type ControllerEnv, pause } from "../pause.js";
@@ -9,7 +9,7 @@ import { poolNameOf } from "./memberships.js";
 import type { EgressView } from "./view.js";
 
 const ROUND_MS = 1_000;
-/** Time in ms for which a member may have no host. Agents learn before the controller that a pod has gone. */
+/** Time in ms before a member without a host is reported. Agents notice a deleted pod before the controller does. */
 const MISSING_MS = 15_000;
 
 export class MissingPods {
@@ -17,7 +17,7 @@ export class MissingPods {
   readonly #owner: Owner;
   readonly #view: EgressView;
   readonly #pools: PoolStatuses;
-  /** Times since which no agent has the members, by address. */
+  /** Time in ms since which each member has been without an agent, by address. */
   #sinceMs: ReadonlyMap<string, number> = new Map();
   /** Addresses that have been missing for too long, by the key of their rule. */
   #overdue: ReadonlyMap<string, readonly string[]> = new Map();

@@ -1,6 +1,6 @@
 /**
- * Finds pod networks whose packets do not pass netfilter. The agents can neither hold nor translate those, and see
- * nothing of it, so the settings of Cilium and Calico are read.
+ * Detects pod networks that bypass netfilter. The agents can neither hold nor translate such packets, and cannot detect
+ * the bypass themselves, so the controller reads the settings of Cilium and Calico.
  */
 import { FORBIDDEN, hasStatus, type KubernetesApi, NOT_FOUND } from "../api/api.js";
 import { type ControllerEnv, pause, persist } from "../pause.js";

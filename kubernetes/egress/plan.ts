@@ -18,7 +18,7 @@ export interface PlanInput {
   readonly view: EgressView;
   readonly memberships: Memberships;
   readonly site: SiteView;
-  /** Says what keeps the pods of the rules with this key from leaving with their address. */
+  /** Returns the reason why the pods of the rules with this key cannot use their egress address, or null. */
   readonly problemOf: (key: string) => Problem | null;
 }
 
@@ -117,7 +117,7 @@ function claimOf(
     stored: stored(),
     pools: addressPools,
     releasedBy: () => [],
-    // The kind tells it from the Vip of a Service with this name in the namespace "egress".
+    // `KIND` distinguishes this Vip from that of a Service with the same name in the namespace "egress".
     nameFor: ({ address, addressPool }) => nameOf(owner, `egress/${key}`, KIND, family, address, addressPool),
   });
   const { pools = [], outbound = null } = memberships.outboundOf([key], family) ?? {};

@@ -1,11 +1,12 @@
 /**
- * [pure] Decides which pods leave with which address. The controller makes pools of the result, and each node a roster.
- * Both use this one function, so that a node holds exactly those connections for which a Vip will come.
+ * [pure] Decides which pods use which egress address. The controller makes pools of the result, and each node a roster.
+ * A node *holds* a pod's connections: it blocks them until the pod has SNAT ports. Both sides use this one function, so
+ * a node holds exactly the connections that a Vip will serve.
  *
  * A *rule* is an EgressAddress, or a Service that asks for egress, in one family. Among the rules of a pod, hosts take
  * the one with the longest prefix for a destination. Then Services come before EgressAddresses, and older before newer.
  *
- * Calls of a Service's cluster address need no exception: the node's kernel keeps what kube-proxy has translated.
+ * Connections to a ClusterIP need no exception: what kube-proxy has translated stays in the node's network stack.
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { PRIORITY_MAX } from "../../lib/core/destinations.js";
@@ -21,15 +22,15 @@ export type EgressService = Pick<Service, "key" | "namespace" | "createdAt" | "f
 export interface PolicyInput {
   readonly addresses: readonly EgressSpec[];
   readonly services: readonly EgressService[];
-  /** Labels by name. */
+  /** Labels of each namespace, by its name. */
   readonly namespaces: ReadonlyMap<string, Labels>;
-  /** By name. */
+  /** Networks of each node, by its name. */
   readonly nodes: ReadonlyMap<string, NodeNetworks>;
-  /** Pod networks that the nodes do not name. */
+  /** Pod networks from the settings, besides the nodes' `spec.podCIDRs`. */
   readonly podNetworks: readonly string[];
   /** Further destinations that pods reach as if there were no rules. */
   readonly internalNetworks: readonly string[];
-  /** Namespace of Ananta's own pods. No rule selects them: a held controller could not reach its Managers for ports. */
+  /** Namespace of Ananta's own pods. No rule selects them: a held controller could not ask the Managers for ports. */
   readonly namespace: string;
 }
 
@@ -39,7 +40,7 @@ export interface Rule {
   readonly family: AddressFamily;
   /** Prefixes of the family; at least one. */
   readonly destinations: readonly string[];
-  /** With those of the cluster. */
+  /** Prefixes excluded from `destinations`, including the cluster's internal networks. */
   readonly except: readonly string[];
   readonly priority: number;
 }
@@ -60,8 +61,8 @@ export interface Policy {
   /** True for an address of the node's known pod networks. Null: the node is not known. */
   isOnNode(node: string | null, address: string): boolean | null;
   /**
-   * Rules of the pod, without those that an earlier one with the same destinations overrides. Null: its namespace is
-   * not known yet.
+   * Returns the pod's rules. Of rules with the same destinations and exceptions, only the first is kept. Null: the
+   * pod's namespace is not known yet.
    */
   rulesOf(pod: Pick<Pod, "namespace" | "labels" | "isHostNetwork">): readonly Rule[] | null;
 }
@@ -88,7 +89,7 @@ export function policyOf(input: PolicyInput): Policy {
     service.families.map((family): Selecting => ({
       ...scopeOf(family, [EVERYTHING[family]], []),
       key: service.key,
-      priority: PRIORITY_MAX, // all Services have one scope, so a pod has the rule of only one
+      priority: PRIORITY_MAX, // all Services have the same scope, so only one applies to a pod
       podSelector: { matchLabels: service.selector ?? {} },
       selectsNamespace: (name) => name === service.namespace,
     })),

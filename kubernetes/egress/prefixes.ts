@@ -7,7 +7,7 @@ export const EVERYTHING: Readonly<Record<AddressFamily, string>> = { ipv4: "0.0.
 
 export const familyOfPrefix = (prefix: string): AddressFamily => (prefix.includes(":") ? "ipv6" : "ipv4");
 
-/** "4" or "6", and the bits of the prefix. One prefix contains another if the other's text begins with its own. */
+/** Returns "4" or "6" followed by the prefix's bits, so that `startsWith` tests containment. Empty if invalid. */
 function bitsOf(text: string): readonly string[] {
   const prefix = parsePrefix(text);
   if (prefix === null) return [];
@@ -41,7 +41,7 @@ export function merged(prefixes: readonly string[]): readonly string[] {
   return kept.map(prefixOf);
 }
 
-/** Those of the prefixes that have an address in common with one of the others. */
+/** Returns the `prefixes` that overlap one of `others`. */
 export function overlapping(prefixes: readonly string[], others: readonly string[]): readonly string[] {
   const wanted = others.flatMap(bitsOf);
   return prefixes.filter((prefix) =>
@@ -49,7 +49,7 @@ export function overlapping(prefixes: readonly string[], others: readonly string
   );
 }
 
-/** Returns a test for addresses, whose time does not grow with the number of prefixes. */
+/** Returns a predicate for addresses within the prefixes. It costs one look-up per distinct prefix length. */
 export function containedIn(prefixes: readonly string[]): (address: string) => boolean {
   const all = new Set(prefixes.flatMap(bitsOf));
   const lengths = [...new Set([...all].map(({ length }) => length))];

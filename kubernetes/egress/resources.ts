@@ -11,19 +11,19 @@ export const EGRESS_ADDRESSES = `/apis/${API_VERSION}/egressaddresses`;
 
 export interface EgressSpec {
   readonly name: string;
-  /** Time in RFC 3339, which sorts as text. */
+  /** Creation time in RFC 3339, which sorts as text. */
   readonly createdAt: string;
   readonly generation: number;
   readonly isDeleting: boolean;
   readonly namespaceSelector: Selector;
   readonly podSelector: Selector;
-  /** As written; empty: all addresses. */
+  /** Destination prefixes, not validated; empty: all addresses. */
   readonly destinations: readonly string[];
   readonly except: readonly string[];
   /** Requested addresses, as written. */
   readonly addresses: readonly string[];
   readonly addressPool: string | null;
-  /** Null: they follow from the destinations, or from the cluster. */
+  /** Null: the families follow from the destinations, or else from the pod networks. */
   readonly families: readonly AddressFamily[] | null;
 }
 
@@ -51,7 +51,7 @@ export interface RawEgressAddress extends Resource {
   readonly status?: Partial<EgressStatus>;
 }
 
-/** Returns null for one of another class. */
+/** Returns null for an EgressAddress of another class. */
 export function readEgressAddress(raw: RawEgressAddress, loadBalancerClass: string): EgressAddress | null {
   const { metadata, spec, status } = raw;
   if ((spec.loadBalancerClass ?? "ananta") !== loadBalancerClass) return null;
@@ -79,7 +79,7 @@ export function readEgressAddress(raw: RawEgressAddress, loadBalancerClass: stri
 }
 
 export interface NodeNetworks {
-  /** Prefixes of its own addresses. */
+  /** The node's own addresses, as host prefixes. */
   readonly addresses: readonly string[];
   readonly podNetworks: readonly string[];
 }

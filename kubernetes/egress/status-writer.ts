@@ -1,6 +1,6 @@
 /**
- * Writes the status of EgressAddresses, and an Event for each change of their condition. It compares them with the
- * last reports in rounds. Every node watches these resources, so not each change of a pod is a write.
+ * Writes the status of EgressAddresses, and an Event for each change of their condition. Every node watches these
+ * resources, so the latest reports are written once per `ROUND_MS`, and not for each change of a pod.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { CONFLICT, hasStatus, type KubernetesApi, messageOf, NOT_FOUND, retryAfterMsOf } from "../api/api.js";
@@ -11,14 +11,14 @@ import { API_VERSION, EGRESS_ADDRESSES, type EgressAddress, type EgressStatus, K
 import type { EgressView } from "./view.js";
 
 export interface EgressReport {
-  /** Generation of the spec that it is about. */
+  /** Generation of the spec that the report describes. */
   readonly generation: number;
   readonly addresses: readonly string[];
   readonly pods: number;
   readonly problem: Problem | null;
 }
 
-/** Release 0.3.0 has set it. It is removed, because it would hold the resource for ever after an uninstall. */
+/** Finalizer that release 0.3.0 added. It is removed, because after an uninstall it would block the deletion. */
 const FINALIZER = "ananta.dev/cleanup";
 const ROUND_MS = 500;
 
@@ -35,13 +35,13 @@ export class EgressStatusWriter {
     this.#view = view;
   }
 
-  /** Takes the reports of all EgressAddresses, by UID. */
+  /** Stores the reports of all EgressAddresses, by UID, for the next round. */
   report(reports: ReadonlyMap<string, EgressReport>): void {
     this.#reports = reports;
     this.#failure = null;
   }
 
-  /** Tells resources without a status why they get none. The others keep theirs, because their traffic goes on. */
+  /** Reports a failed pass in resources without a status. The others keep theirs, because their traffic goes on. */
   failed(problem: Problem): void {
     this.#failure = problem;
   }
@@ -82,7 +82,7 @@ export class EgressStatusWriter {
     await postEvent(this.#env, this.#api, { apiVersion: API_VERSION, kind: KIND, name: spec.name, uid }, after);
   }
 
-  /** Returns null if there is nothing to say. */
+  /** Returns null if the status should stay as it is. */
   #statusOf({ spec, status }: EgressAddress, report: EgressReport | undefined): EgressStatus | null {
     const [before] = status.conditions;
     if (report === undefined && (before !== undefined || this.#failure === null)) return null;

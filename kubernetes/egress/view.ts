@@ -66,7 +66,7 @@ export class EgressView {
     this.#nodes = new Reflector(env, api, { path: "/api/v1/nodes", read: readNodeNetworks, changed: outdate });
   }
 
-  /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all kinds that it may read. */
+  /** Watches the cluster until the signal aborts. Calls `complete` as soon as all permitted kinds have been listed. */
   run(signal: AbortSignal, complete: () => void): Promise<void> {
     const run = (_: AbortSignal, listed: () => void): Promise<void> => {
       this.#forbidden = listed;
@@ -79,12 +79,12 @@ export class EgressView {
     return runAll([{ run }, this.#services, this.#namespaces, this.#nodes], signal, complete);
   }
 
-  /** False while the right to list EgressAddresses is missing. There may be some, so nothing follows about them. */
+  /** False until EgressAddresses have been listed, which RBAC may forbid. `addresses` is incomplete until then. */
   get knowsAddresses(): boolean {
     return this.#knowsAddresses;
   }
 
-  /** The same object until something changes. */
+  /** The egress policy. It is cached until a resource changes. */
   get policy(): Policy {
     return (this.#policy ??= policyOf({
       ...this.#settings,
@@ -99,7 +99,7 @@ export class EgressView {
     return [...this.#addresses.items.values()];
   }
 
-  /** Services whose pods leave with their address. */
+  /** Services whose pods use the Service's address for outbound connections. */
   get services(): readonly ViewedService[] {
     return [...this.#services.items.values()];
   }
@@ -108,7 +108,6 @@ export class EgressView {
     return this.#services.items.get(key) ?? null;
   }
 
-  /** Networks from which the pods of this node get their addresses. */
   podNetworksOf(node: string): readonly string[] {
     return [...this.#settings.podNetworks, ...(this.#nodes.items.get(node)?.podNetworks ?? [])];
   }

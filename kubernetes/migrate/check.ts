@@ -1,4 +1,4 @@
-/** [pure] Checks a move from MetalLB or kube-vip: the chart's values for it, and what a person must know before. */
+/** [pure] Checks a migration from MetalLB or kube-vip. Returns values for the chart, and findings to read first. */
 import { rangeProblem } from "../../lib/core/address-range.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { groupBy } from "../../lib/core/group-by.js";
@@ -21,7 +21,7 @@ export type Source = (typeof SOURCES)[number];
 
 export interface Move {
   readonly source: Translation["source"];
-  /** For the chart. */
+  /** Values for the Helm chart. */
   readonly values: object;
   readonly findings: Findings;
   readonly assessments: readonly Assessment[];
@@ -31,7 +31,7 @@ export interface Move {
 
 const USUAL_CLASS = "ananta";
 
-/** `from` is needed if both are installed. */
+/** `from` is needed if both MetalLB and kube-vip are installed. */
 export function checkMove(documents: readonly Document[], from?: Source): Move {
   const services = servicesIn(documents);
   const { translation, findings } = translated(documents, services, from);
@@ -123,14 +123,14 @@ function addressPoolsOf(pools: ChartPools, findings: Findings): AddressPools {
 }
 
 const addressesOf = ({ ingress }: Service): readonly string[] => ingress.flatMap(({ ip }) => ip ?? []);
-/** A Service in a file may have only its request. */
+/** True if the Service has or requests an address of the pools. A Service from a file may have no status. */
 const isIn = (pools: AddressPools, service: Service): boolean =>
   [...addressesOf(service), ...service.addresses].some((address) => poolOf(pools, address) !== undefined) ||
   pools.all.some(({ name }) => name === service.addressPool);
 const isOurClass = (name: string | null): boolean =>
   name !== null && controllerSettings.shape.loadBalancerClass.safeParse(name).success;
 
-/** Lets namespaces go on sharing where they do. */
+/** Sets `shareAcrossNamespaces` on each pool with an address that several namespaces share today. */
 function withSharing(pools: ChartPools, services: readonly Service[], ranges: AddressPools): ChartPools {
   const uses = services.flatMap((service) => addressesOf(service).map((address) => ({ address, ...service })));
   const shared = [...groupBy(uses, ({ address }) => address)]

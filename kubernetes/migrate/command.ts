@@ -12,7 +12,7 @@ export interface Dependencies {
   readonly clock: Clock;
   readonly print: (text: string) => void;
   readonly warn: (text: string) => void;
-  /** Default: the program. */
+  /** Default: runs kubectl from PATH. */
   readonly kubectl?: Kubectl;
 }
 
@@ -68,7 +68,7 @@ const commandLine = ({ print, warn }: Dependencies): Command =>
 
 /** Resolves with the exit code. */
 export async function migrate(deps: Dependencies, argv: readonly string[]): Promise<number> {
-  // The resources may have characters that a terminal would obey.
+  // Names and values from the resources may contain terminal control characters.
   const tell = (lines: readonly string[]): void =>
     deps.warn(lines.map((line) => `${line.replace(/\p{Cc}/gu, "?")}\n`).join(""));
   try {

@@ -52,7 +52,7 @@ export function checked<Schema extends z.ZodType>(schema: Schema, value: unknown
 
 export const titleOf = ({ kind, metadata }: Document): string => `${kind} ${metadata.name}`;
 
-/** Reads YAML or JSON. As in Kubernetes, a null is the same as nothing. */
+/** Reads YAML or JSON. As in Kubernetes, a null field counts as absent. */
 export function valuesIn(text: string, place: string): readonly unknown[] {
   const withoutNull = (_: unknown, value: unknown): unknown => value ?? undefined;
   try {

@@ -1,6 +1,6 @@
 /**
- * [pure] Translates the ConfigMap of kube-vip's cloud provider. Its namespaces may have the same addresses, and an
- * address is in one of our pools at most. The ranges are therefore cut where the set of their namespaces changes.
+ * [pure] Translates the ConfigMap of kube-vip's cloud provider. There, ranges of different namespaces may overlap, but
+ * AddressPools must not. The ranges are therefore split wherever the set of their namespaces changes.
  */
 import { addressAt, type AddressRange, familyOfRange, includes, sizeOf } from "../../lib/core/address-range.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -15,7 +15,7 @@ type Data = Readonly<Record<string, string>>;
 
 const GLOBAL = "global";
 const POOL_KEY = /^(?:cidr|range)-([a-z0-9-]{1,63})$/;
-/** In place of a pool, it lets kube-vip ask a DHCP server. */
+/** This range makes kube-vip get addresses from a DHCP server. */
 const DHCP = "0.0.0.0/32";
 
 export const asksForDhcp = (address: string): boolean => address === "0.0.0.0" || address === "::";

@@ -22,7 +22,7 @@ const IMAGE = /(^|\/)kube-vip(-iptables)?([:@]|$)/;
 /** Name of the pool for addresses that Services have chosen themselves. */
 const REQUESTED = "requested";
 
-/** Names of the ConfigMaps that cloud providers read. Its chart has another one than its manifests. */
+/** Names of the ConfigMaps that kube-vip's cloud providers read. Its chart and its manifests use different names. */
 export const configMapsOf = (documents: readonly Document[]): readonly string[] =>
   workloadsWith(documents, /kube-vip-cloud-provider/).flatMap((one) => valueIn(one, "KUBEVIP_CONFIG_MAP") || []);
 

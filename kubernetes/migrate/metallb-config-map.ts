@@ -23,7 +23,7 @@ const IRREGULAR: Readonly<Record<string, string>> = {
   localpref: "localPref",
 };
 
-/** The keys below `match-labels` and `bgp-communities` are the user's. */
+/** Converts keys to camelCase, except the user-defined keys below `match-labels` and `bgp-communities`. */
 function camelCased(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(camelCased);
   if (typeof value !== "object" || value === null) return value;
@@ -64,7 +64,7 @@ function fromConfigMap(map: Document): readonly Document[] {
   ];
 }
 
-/** A MetalLB that has resources does not read its ConfigMap. */
+/** Adds the resources converted from older formats. As in MetalLB, the ConfigMap counts only without pool resources. */
 export function withOlderForms(documents: readonly Document[]): readonly Document[] {
   const pools = ofKind(documents, "AddressPool").flatMap((one) => {
     const spec = checked(z.looseObject({}), one["spec"], `${titleOf(one)}: spec`);

@@ -1,4 +1,4 @@
-/** [pure] Translates MetalLB's peers. It has settings for each peer and node, and Ananta the same for all MUXes. */
+/** [pure] Translates MetalLB's BGP peers. MetalLB has settings per peer and node; in Ananta all MUXes share them. */
 import { parseIpAddress } from "../../lib/core/address.js";
 import { given } from "../../lib/core/present.js";
 import { type Document, titleOf } from "./documents.js";

@@ -54,7 +54,7 @@ export const METALLB_KINDS = Object.keys(SPECS);
 
 export type Parsed<Kind extends keyof typeof SPECS> = Document & { readonly spec: z.infer<(typeof SPECS)[Kind]> };
 
-/** Texts for the findings, by field: Ananta's behaviour in place of one that is not in `SPECS`. */
+/** Ananta's behaviour in place of each field that `SPECS` lacks, as a text for the findings. */
 const INSTEAD: ReadonlyMap<string, string> = new Map([
   ["keepaliveTime", "keepalives follow from the hold time"],
   ["connectTime", "a MUX has its own pauses between attempts"],
@@ -79,6 +79,6 @@ export function resourcesOf<Kind extends keyof typeof SPECS>(
   });
 }
 
-/** The API server fills in zeros. */
+/** False for zero values, which the API server fills in as defaults. */
 const isSet = (value: unknown): boolean =>
   Boolean(value) && value !== "0s" && !(Array.isArray(value) && value.length === 0);

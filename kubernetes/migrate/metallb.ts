@@ -19,7 +19,7 @@ interface Context {
   readonly documents: readonly Document[];
   readonly findings: Findings;
   readonly layer2: readonly Parsed<"L2Advertisement">[];
-  /** Empty without a router. */
+  /** Empty if there is no usable BGP peer. */
   readonly bgp: readonly Parsed<"BGPAdvertisement">[];
   readonly peers: readonly Parsed<"BGPPeer">[];
   /** Communities by their names. */
@@ -89,7 +89,7 @@ function covers({ spec: { ipAddressPools, ipAddressPoolSelectors } }: Advertisem
   return ipAddressPools.includes(metadata.name) || ipAddressPoolSelectors.some((one) => matches(one, metadata.labels));
 }
 
-/** In MetalLB an empty list stands for all. Returns undefined for that. */
+/** Returns the union of the lists, or undefined for "all", which MetalLB writes as an empty list. */
 const unionOf = <Item>(lists: readonly (readonly Item[])[]): Item[] | undefined =>
   lists.length === 0 || lists.some(({ length }) => length === 0) ? undefined : unique(lists.flat());
 
@@ -122,7 +122,7 @@ function nodesOf(pool: Pool, any: readonly Selector[] | undefined, { documents, 
 function bgpAnnouncement(pool: Pool, bgp: Context["bgp"], { peers, aliases, findings }: Context): PoolValues {
   for (const one of bgp.filter(({ spec }) => spec.aggregationLength !== 32 || spec.aggregationLengthV6 !== 128))
     findings.lacks(`${titleOf(one)}, aggregationLength`, "a MUX announces single addresses; aggregate on the router");
-  // The communities of an aggregate are not those of its addresses.
+  // Only advertisements of /32 routes count: an aggregate's communities do not apply to its addresses.
   const single = bgp.filter(({ spec }) => spec.aggregationLength === 32);
   const lists = single.map(({ spec }) =>
     spec.communities.map((one) => (aliases.get(one) ?? one).replace("large:", "")),

@@ -1,4 +1,4 @@
-/** [pure] The text about a checked move. */
+/** [pure] The report that `migrate` prints. */
 import { listed } from "../../lib/core/listed.js";
 import type { Move } from "./check.js";
 

@@ -1,4 +1,4 @@
-/** [pure] What would become of the Services with some pools. It asks the controller's own translation. */
+/** [pure] Predicts each Service's addresses and condition with the given pools, using the controller's own code. */
 import { z } from "zod";
 import { FAMILIES } from "../egress/policy.js";
 import { groupBy } from "../../lib/core/group-by.js";
@@ -68,7 +68,7 @@ export function assess(services: readonly Service[], pools: AddressPools): reado
   });
 }
 
-/** An outcome has an address only if that would be served. "" stands for a new one. */
+/** Returns the outcomes by Service key. The address is null if it would not be served, and "" for a new one. */
 function outcomesIn(family: AddressFamily, all: readonly Service[], pools: AddressPools): ReadonlyMap<string, Outcome> {
   const ofFamily = all.filter(({ families }) => families.includes(family));
   const groups = [...groupBy(ofFamily, (service) => groupOf(OWNER, service))];

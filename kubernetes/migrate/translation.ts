@@ -43,7 +43,7 @@ export class Findings {
   }
 }
 
-/** Stands for the command of `copyPassword` where the password is part of a longer text. */
+/** Placeholder for the `from` of `copyPassword`, if the user must type the password because no command prints it. */
 export const TYPED_PASSWORD = "printf %s 'PASSWORD'";
 
 /** Returns the command that prints a key of a Secret. */

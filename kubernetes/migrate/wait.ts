@@ -1,6 +1,6 @@
 /**
- * Waits until the former load balancer may go. `kubectl wait` cannot tell that: a Service without pods is never ready,
- * though Ananta has its address.
+ * Waits until the former load balancer can be removed. `kubectl wait` is not enough: a Service without pods never
+ * becomes ready, although Ananta has its address.
  */
 import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -14,7 +14,7 @@ import { get, type Kubectl } from "./sources.js";
 export interface Progress {
   /** Number of Services that Ananta has taken over. */
   readonly done: number;
-  /** One line for each of the others. */
+  /** One line for each Service that Ananta has yet to take over. */
   readonly waiting: readonly string[];
   /** Keys of the Services with an address that are not Ananta's. */
   readonly others: readonly string[];
@@ -69,7 +69,7 @@ function progressOf(services: readonly Service[], controllers: readonly Served[]
       service,
       isOurs: own !== undefined,
       condition,
-      // The former speakers still have the sessions with the routers.
+      // A missing BGP session is expected: the former speakers still hold the sessions with the routers.
       isDone: !!condition && (DONE.includes(condition.reason) || lacksSession(condition)),
     };
   });

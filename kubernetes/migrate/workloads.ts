@@ -25,7 +25,7 @@ const ownerSpec = z.object({ template: z.object({ spec: podSpec }) }).transform(
 type Container = z.infer<typeof container>;
 
 export interface Workload extends Pick<Document, "kind" | "metadata">, z.infer<typeof podSpec> {
-  /** The one with the image. */
+  /** The container whose image matched. */
   readonly container: Container;
 }
 
@@ -34,7 +34,7 @@ const anySpec = images.or(
   z.object({ template: z.object({ spec: images }) }).transform(({ template }) => template.spec),
 );
 
-/** Returns those with such an image; others may be patches or templates. Pods count only without a DaemonSet. */
+/** Returns the workloads with a matching image; only they are validated. Non-static pods count if no owner matches. */
 export function workloadsWith(documents: readonly Document[], image: RegExp): readonly Workload[] {
   const all = documents.flatMap((one): Workload | [] => {
     const at =
@@ -50,12 +50,12 @@ export function workloadsWith(documents: readonly Document[], image: RegExp): re
 export const valueIn = ({ container: { env } }: Workload, wanted: string): string =>
   env.find(({ name }) => name === wanted)?.value ?? "";
 
-/** The API server's copy of a static pod belongs to its node. */
+/** True for a pod that no DaemonSet or ReplicaSet owns, such as the mirror of a static pod. */
 const isStatic = ({ kind, metadata }: Workload): boolean =>
   kind === "Pod" && !/"(DaemonSet|ReplicaSet)"/.test(JSON.stringify(metadata["ownerReferences"] ?? []));
 
 const matchExpressions = [{ key: "node-role.kubernetes.io/control-plane", operator: "Exists" }];
-/** kube-vip's static pods are there. */
+/** Placement on the control-plane nodes, where kube-vip's static pods run. */
 const ON_CONTROL_PLANE = {
   affinity: {
     nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms: [{ matchExpressions }] } },
@@ -63,7 +63,7 @@ const ON_CONTROL_PLANE = {
   tolerations: [{ operator: "Exists" }],
 };
 
-/** Values that put the MUXes on the speakers' nodes, which the routers know. Null: those nodes are unknown. */
+/** Chart values that put the MUXes on the speakers' nodes, which the routers peer with. Null: nodes unknown. */
 export function placementOf(speakers: readonly Workload[]): object | null {
   const [speaker, other] = speakers;
   if (speaker !== undefined && speakers.every(isStatic)) return ON_CONTROL_PLANE;

@@ -2,8 +2,8 @@
  * Keeps the roster of one node up to date. It runs beside the node's agent, and needs only the API server. A pod is
  * listed when it is scheduled, which is before its network exists.
  *
- * (K1) Nothing is written before all kinds have been read. A part of them would release pods that a rule selects.
- * (K2) While the API server is away the last roster stays, so that new pods are held.
+ * (K1) Nothing is written before all kinds have been read. A partial view would stop holding selected pods.
+ * (K2) While the API server is unreachable the last roster stays, so that connections of new pods are held.
  */
 import { setMaxListeners } from "node:events";
 import { isEqual } from "../../lib/core/equal.js";
@@ -21,7 +21,7 @@ export interface RosterOptions extends EgressSettings {
   readonly write: (roster: Roster) => Promise<void>;
 }
 
-/** Time in ms between two rosters. A burst of changes makes few, because the agent rewrites its rules for each. */
+/** Minimum time in ms between two writes of the roster. The agent rewrites its rules for each. */
 const GAP_MS = 20;
 
 /** Resolves when the signal has ended it. */

@@ -15,7 +15,7 @@ export interface Roster {
   readonly machines: Readonly<Record<string, { readonly name: string; readonly hold: readonly Hold[] }>>;
 }
 
-/** A pod that is not listed might have any rule, so it is held for the destinations of all. */
+/** An unlisted pod might match any rule, so the top-level `hold` blocks the destinations of all rules for it. */
 export function rosterOf(policy: Policy, pods: Iterable<Pod>, podNetworks: readonly string[]): Roster {
   const destinations = merged(policy.rules.flatMap((rule) => rule.destinations));
   const backends = [...pods].flatMap((pod) => {

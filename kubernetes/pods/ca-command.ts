@@ -1,4 +1,4 @@
-/** `ananta-kubernetes ca show|rotate`, in the keeper's pod. A rotation is one write; the command then only watches. */
+/** `ananta-kubernetes ca show|rotate`, in the keeper's pod. `rotate` deletes the CA's Secret, and then only watches. */
 import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { listed } from "../../lib/core/listed.js";
@@ -84,7 +84,7 @@ async function rotate(context: CaContext, before: State): Promise<State> {
   }
 }
 
-/** Managers that do not answer are no obstacle: a thief may be the reason. */
+/** Throws if a rotation is unsafe. Unreachable Managers do not prevent it: a stolen key may be the cause. */
 async function checkRotation({ featureLevel }: CaContext, { strayKeeper }: State): Promise<void> {
   const refuse = (message: string) => new AnantaError("FAILED_PRECONDITION", `nothing was changed: ${message}`);
   if (strayKeeper !== undefined)

@@ -16,7 +16,7 @@ export interface SigningRequest extends Resource {
   /** `request` is PEM in base64. */
   readonly spec: Author & { readonly request: string };
   readonly status?: {
-    /** The certificate and then its authority, as PEM in base64. */
+    /** The certificate followed by its CA, as PEM in base64. */
     readonly certificate?: string;
     readonly conditions?: readonly { readonly type: string; readonly message?: string }[];
   };
@@ -28,7 +28,7 @@ export type Issuer = (key: string) => Promise<string>;
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const POLL_MS = { min: 100, max: 2_000 };
 
-/** Asks the keeper, and waits for its answer. */
+/** Returns an issuer that sends a CertificateSigningRequest, and polls until the keeper has signed or denied it. */
 export const siteOperatorAsIssuer =
   (env: ControllerEnv, api: KubernetesApi, signerName: string, pod: string, signal: AbortSignal): Issuer =>
   async (key) => {

@@ -10,7 +10,7 @@ import { serverNameOf } from "./identities.js";
 import { rangesFor } from "./pool-ranges.js";
 
 const [MANAGED_BY, KEEPER] = ["app.kubernetes.io/managed-by", "ananta-keeper"];
-/** Marks a pool whose `announce` is the chart's, and not an operator's. */
+/** Label of a pool whose `announce` comes from the chart, and was not set by hand. */
 const CHART_ANNOUNCES = "ananta/announce-of-chart";
 
 const texts = z.array(z.string());
@@ -35,7 +35,7 @@ export const chartPools = z.record(
 
 export type ChartPools = z.infer<typeof chartPools>;
 
-/** Returns the AddressPools for the values. An operator's `announce` stays, unless the values have one. */
+/** Returns the AddressPools for the values. An `announce` that was set by hand stays, unless the values have one. */
 export function poolObjects(pools: ChartPools, stored: readonly ApiObject[] = []): readonly ApiObject[] {
   const byHand = stored.filter((pool) => !isOfChart(pool) && !Object.hasOwn(pools, nameOf(pool)));
   const others = [...Object.values(pools), ...byHand.map(({ addressPool }) => addressPool)];

@@ -1,9 +1,9 @@
 /**
  * The CA of a site inside the cluster. Its Secret never changes: a rotation deletes it, and the keeper makes the next.
  *
- * (A1) The Secret, the ConfigMap and the backup all have the site's id, so the site outlives the loss of any two.
+ * (A1) The Secret, the ConfigMap and the backup all have the site's id, so the id survives the loss of any two.
  * (A2) The generation only grows. A former Secret that comes back, as from a backup, is replaced.
- * (A3) A CA and a node are published before anything is signed with them.
+ * (A3) A certificate is signed only after its CA and its node are published in the ConfigMap.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { Identity } from "../../lib/core/identity.js";
@@ -51,7 +51,7 @@ export class ClusterCa {
     this.#rounds.wake();
   }
 
-  /** Keeps the Secret and the ConfigMap until the signal ends it. Start it when all nodes are known. */
+  /** Reconciles the Secret and the ConfigMap until the signal aborts. Start it after all nodes have been listed. */
   async run(signal: AbortSignal, published: () => void): Promise<void> {
     const { namespace } = this.#options;
     const follow = { read: ({ metadata }: Resource) => metadata.resourceVersion, changed: this.#rounds.wake };
@@ -69,7 +69,7 @@ export class ClusterCa {
     });
   }
 
-  /** `publicKey` is a SubjectPublicKeyInfo in DER. The certificate ends with the node that has the UID. */
+  /** `publicKey` is a SubjectPublicKeyInfo in DER. Deleting the node `nodeUid` revokes the certificate. */
   async issue(identity: Identity, publicKey: Uint8Array, nodeUid?: string) {
     const locality = nodeUid === undefined ? undefined : markOf(nodeUid);
     if (this.#published === null || !this.#published.trust.nodes.includes(locality ?? ""))

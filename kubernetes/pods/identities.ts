@@ -23,7 +23,7 @@ export const IDENTITY_FOLDER = "/run/ananta";
 /** Each namespace with a site has a signer of its own. */
 export const signerOf = (namespace: string): string => `ananta.internal/${namespace}`;
 
-/** Name of a node's host and MUX. Names of nodes may have dots and 253 characters. */
+/** Returns a valid name for a node's host and MUX. A node's own name may have dots, and up to 253 characters. */
 export function serverNameOf(node: string): string {
   if (/^[a-z0-9-]{1,63}$/.test(node)) return node;
   const hash = createHash("sha256").update(node).digest("hex");

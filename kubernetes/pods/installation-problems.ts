@@ -1,6 +1,6 @@
 /**
- * Finds out why pods of the chart do not start. Kubernetes tells that only in Events of their owners, where nobody
- * looks. The keeper passes it to `ananta status`, and the controller to the Services.
+ * Finds out why pods of the chart do not start. Kubernetes reports that only in Events, which are easy to miss. The
+ * keeper shows the causes in `ananta status`, and the controller in the conditions of the Services.
  */
 import { isEqual } from "../../lib/core/equal.js";
 import { messageOf } from "../api/api.js";
@@ -11,18 +11,18 @@ import { type Namespace, STATE_MAP } from "./namespace.js";
 export interface InstallationProblems {
   /** One sentence for each cause that keeps pods from starting. */
   readonly pods: readonly string[];
-  /** Null: the Managers have the chart's addresses. */
+  /** Reason why the Managers refuse the chart's addresses; null: they do not. */
   readonly addresses: string | null;
 }
 
 export const NO_PROBLEMS: InstallationProblems = { pods: [], addresses: null };
-/** Keys of `STATE_MAP` in which the keeper tells its own problems. */
+/** Keys of `STATE_MAP` in which the keeper publishes its own problems. */
 export const [ADDRESSES_PROBLEM, MANAGERS_PROBLEM] = ["problem.addresses", "problem.managers"];
 
-/** Pause in ms between two looks, and after one that has found something new. */
+/** Pause in ms between two polls. `short` applies after a poll that has found a problem. */
 const PAUSE_MS = { usual: 5_000, short: 2_000 };
 const CAUSES = ["FailedCreate", "FailedScheduling", "FailedMount", "Failed"];
-/** Length of a cause. Pod Security lists every violation. */
+/** Maximum number of characters of a cause. Pod Security would list every violation. */
 export const CAUSE_MAX = 200;
 const PROBLEMS_MAX = 3;
 
@@ -87,7 +87,7 @@ async function podProblems(namespace: Namespace): Promise<readonly string[]> {
   return [...new Set([...named, ...unplaced])].sort();
 }
 
-/** The words for one cause vary, as between attempts to pull an image. Told words stay until others have lasted. */
+/** Keeps the problems that two polls in a row found. A reported wording stays until a new one appears twice. */
 function lastingOf(found: readonly string[], before: readonly string[], told: readonly string[]): readonly string[] {
   const lasting = found.flatMap((text) => {
     const isAlike = (other: string): boolean => other.split(":")[0] === text.split(":")[0];
@@ -96,7 +96,7 @@ function lastingOf(found: readonly string[], before: readonly string[], told: re
   return [...new Set(lasting)];
 }
 
-/** Calls `changed` with problems that two looks in a row have found, until the signal ends it. */
+/** Calls `changed` with problems that two polls in a row have found, until the signal ends it. */
 export async function followInstallation(
   env: ControllerEnv,
   namespace: Namespace,

@@ -1,4 +1,4 @@
-/** How a pod becomes a member of its site: by the keeper inside the cluster, or with a token of a site outside. */
+/** How a pod joins its site: through the keeper for a site inside the cluster, or with a token for one outside. */
 import { randomBytes } from "node:crypto";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -54,7 +54,7 @@ function joiner({ managers }: PodSettings, token: string) {
     joinSite({ ...server, token, endpoint: managers[attempts++ % managers.length] ?? "" });
 }
 
-/** A token from after a rotation of the CA has another pin. The node keeps its key if the site is the same. */
+/** After a CA rotation a new token has another pin. Renames the old pin's folder, so that the node keeps its key. */
 async function takeFormerFolder(folder: string, pin: string, { managers }: PodSettings): Promise<void> {
   const names = (await readdir(DATA_FOLDER).catch(ifAbsent([]))).filter((name) => name.startsWith("server-"));
   for (const former of names.map((name) => join(DATA_FOLDER, name))) {
@@ -88,7 +88,7 @@ export function hostOutside(pod: PodSettings, token: string): Membership {
 
 /**
  * All replicas of the controller are one server with the role operator, whose key is in a Secret. Only the first join
- * needs a valid token, because the site gives a known key its certificate again. The controller renews that.
+ * needs a valid token, because the site reissues the certificate of a known key. The controller renews the certificate.
  */
 export function operatorOutside(namespace: Namespace, pod: PodSettings, token: string): Membership {
   const folder = IDENTITY_FOLDER;

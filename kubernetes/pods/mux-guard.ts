@@ -4,7 +4,7 @@
  * Until another MUX has taken over, the router sends the packets of a VIP to this node, and they reach its kernel.
  * kube-proxy has rules for the VIP, and would pass a packet from the middle of a connection to some pod, which answers
  * with a reset. With IPVS the VIP is an address of the node, whose kernel does the same. A table of nftables drops such
- * packets, so the client repeats them. It outlives the MUX and its pod
+ * packets, so the client retransmits them. The table outlives the MUX and its pod
  * (docs/internals/decisions/0119-guard-against-kube-proxy.md).
  */
 import { execFile } from "node:child_process";
@@ -28,8 +28,8 @@ const to = (prefix: string): string => `${prefix.includes(":") ? "ip6" : "ip"} d
 const hasIpvs = (): boolean => /^ *kube-ipvs0:/m.test(readFileSync("/proc/thread-self/net/dev", "latin1"));
 
 /**
- * Guards packets from the uplink, and those to any subnet of the node, where further interfaces have their VIPs.
- * Connections to the node's own addresses are left alone.
+ * Writes the table. It filters packets from the uplink, and packets to any subnet of the node, where the VIPs of
+ * further interfaces are. Connections to the node's own addresses are exempt.
  */
 export function writeGuard(uplink: string, own: readonly string[]): Promise<unknown> {
   const addresses = Object.values(networkInterfaces()).flatMap((ofInterface) => ofInterface ?? []);
@@ -59,7 +59,7 @@ export function writeGuard(uplink: string, own: readonly string[]): Promise<unkn
   );
 }
 
-/** Keeps the table until the signal. */
+/** Rewrites the table periodically until the signal aborts. */
 export async function guardMux(env: ControllerEnv, uplink: string, own: readonly string[], signal: AbortSignal) {
   while (!signal.aborted) {
     await persist(env, signal, "cannot guard the connections of the MUX", () => writeGuard(uplink, own));

@@ -23,7 +23,7 @@ export interface WithData extends Resource {
   readonly data?: Readonly<Record<string, string>>;
 }
 
-/** The ConfigMap in which the keeper and the controller leave what other pods need to know. */
+/** The ConfigMap in which the keeper and the controller store state for other pods. */
 export const STATE_MAP = "ananta-state";
 
 export const COMPONENT = "app.kubernetes.io/component";
@@ -48,7 +48,7 @@ export class Namespace {
     return `/${GROUPS[kind]}/namespaces/${this.name}/${kind}${name === undefined ? "" : `/${name}`}`;
   }
 
-  /** The source of a reflector for one resource. Rights that name the resource are enough for it. */
+  /** Path and selector with which a reflector watches one resource. RBAC rules with its `resourceNames` suffice. */
   only(kind: Kind, name: string) {
     return { path: this.pathOf(kind), selectors: { fieldSelector: `metadata.name=${name}` } };
   }
@@ -57,7 +57,7 @@ export class Namespace {
     return (await this.api.request("GET", this.pathOf(kind, name)).catch(nullIfMissing)) as Found | null;
   }
 
-  /** Returns those of Ananta, or of one of its components. `node` selects pods. */
+  /** Lists Ananta's resources of a kind, optionally of one component. `node` restricts pods to that node. */
   async list<Found extends Resource>(kind: Kind, component?: string, node?: string): Promise<readonly Found[]> {
     const selector = `app.kubernetes.io/name=ananta${component === undefined ? "" : `,${COMPONENT}=${component}`}`;
     const onNode = node === undefined ? "" : `&fieldSelector=spec.nodeName%3D${node}`;
@@ -65,7 +65,7 @@ export class Namespace {
     return ((await this.api.request("GET", path)) as { items: readonly Found[] }).items;
   }
 
-  /** Returns the resources with these fields. Pods must be Ananta's. */
+  /** Lists the resources that match a field selector. Of pods, only Ananta's are returned. */
   async select<Found extends Resource>(kind: "pods" | "events", fields: string): Promise<readonly Found[]> {
     const labels = kind === "pods" ? "&labelSelector=app.kubernetes.io/name%3Dananta" : "";
     const path = `${this.pathOf(kind)}?fieldSelector=${encodeURIComponent(fields)}${labels}`;

@@ -16,10 +16,10 @@ export const podSettings = z.object({
   namespace: processName,
   pod: z.string().min(1),
   node: z.string().min(1),
-  /** The primary one first. */
+  /** The node's addresses, the primary one first. */
   nodeAddresses: z.string().transform((text) => text.split(",")),
   managers: managerAddresses,
-  /** Default: the one with the node's address. */
+  /** The uplink. Default: the interface with the node's primary address. */
   interface: z.string().optional(),
   /** The controller and the agents get these from the same variables. */
   ...controllerSettings.pick({
@@ -37,9 +37,9 @@ export const podSettings = z.object({
 
 export type PodSettings = z.infer<typeof podSettings>;
 
-/** Folder of the node, or the volume of a Manager. */
+/** A folder of the node, or in a Manager's pod its volume. */
 export const DATA_FOLDER = "/var/lib/ananta";
-/** File in the data folder. It outlives the pod, so the next agent holds pods also without the API server. */
+/** File in the data folder. It outlives the pod, so the next agent has a roster even without the API server. */
 export const ROSTER_FILE = "roster.json";
 const DISK_CHECK_MS = 2_000;
 
@@ -50,7 +50,7 @@ export async function settingsOf(
   namespace: Namespace,
 ): Promise<object> {
   if (part === "controller") return { leaseNamespace: pod.namespace, inChart: true };
-  // A node may have the data of an earlier installation.
+  // One folder per site, because a node may still have the data of an earlier installation.
   const dataFolder = join(DATA_FOLDER, clusterId);
   await mkdir(dataFolder, { recursive: true });
   if (part === "manager") {

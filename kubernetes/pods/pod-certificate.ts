@@ -1,10 +1,10 @@
 /**
- * Keeps the files of TLS of a pod.
+ * Obtains and renews the TLS key, certificate and CA of a pod.
  *
  * (P1) A pod refuses the former CA as soon as it learns of a new one, also before it has its own new certificate.
- * (P2) A container that restarts asks the API server first. It uses the pod's last trust only without an answer.
- * (P3) A revoked certificate takes its key with it.
- * (P4) A process belongs to one site. When all traces of that were deleted, it starts again in the keeper's next one.
+ * (P2) A container that restarts asks the API server first. It uses the stored CA only if no answer comes.
+ * (P3) When a certificate is revoked, its key is replaced too.
+ * (P4) A process belongs to one site. If the keeper publishes another cluster id, the process exits and restarts.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { newKey } from "../../lib/runtime/key-proof.js";
@@ -27,7 +27,7 @@ interface PodCertificateOptions {
   readonly namespace: Namespace;
   readonly folder: string;
   readonly issue: Issuer;
-  /** Puts a rule in force for all connections of the process. */
+  /** Sets the check of peer certificates for all connections of the process. */
   readonly enforce: (rule: PeerRule) => void;
   /** (P4) Ends the process. */
   readonly fail: (error: Error) => void;
@@ -54,7 +54,7 @@ export async function keepCertificate(env: ControllerEnv, options: PodCertificat
     log.info("got a certificate", { validUntil: certificate.validTo });
   });
   const learn = (next: Trust | null): void => {
-    if (next === null) return; // the keeper writes it again
+    if (next === null) return; // the keeper recreates a missing or damaged ConfigMap
     if (trust !== null && trust.clusterId !== next.clusterId) fail(new Error("the keeper has created a new site"));
     trust = next;
     enforce(ruleOf(next)); // (P1)

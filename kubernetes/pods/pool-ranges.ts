@@ -1,7 +1,7 @@
 /**
- * [pure] Writes the addresses of the chart's pools for the Managers. In the chart a prefix has all its addresses, as in
- * MetalLB. In an AddressPool it lacks the first and the last one. These two are added behind all other ranges, so that
- * they are given out last.
+ * [pure] Converts the addresses of the chart's pools into ranges of AddressPools. In the chart a prefix includes all
+ * its addresses, as in MetalLB. In an AddressPool it excludes the first and the last one. These two are appended after
+ * all other ranges, so that they are assigned last.
  */
 import {
   addressAt,
@@ -32,7 +32,7 @@ export function wholeRange(text: string): AddressRange | null {
   return prefix === null ? parseRange(tidied(text)) : wholePrefix(prefix);
 }
 
-/** `others` are the ranges of all pools. Release 0.4.0 let a pool have the ends of another one's prefix. */
+/** `others`: the ranges of all pools. A prefix's ends are left out if a range has them, as release 0.4.0 allowed. */
 export function rangesFor({ addresses, avoidBuggyIPs }: WrittenPool, others: readonly string[]): readonly string[] {
   const taken = others.flatMap((text) => parseRange(tidied(text)) ?? []);
   const entries = addresses.map(tidied).map((text) => {
@@ -53,14 +53,14 @@ export function rangesFor({ addresses, avoidBuggyIPs }: WrittenPool, others: rea
   return avoidBuggyIPs === true ? ranges.flatMap(withoutBuggy) : ranges;
 }
 
-/** Removes blanks, and the bits of a prefix below its length. */
+/** Removes spaces, and clears the host bits of a prefix. */
 function tidied(text: string): string {
   const bare = text.replaceAll(" ", "");
   const prefix = parsePrefix(bare);
   return prefix === null ? bare : formatPrefix(prefix);
 }
 
-/** Ends after `RANGES_MAX` + 1 pieces, which the Managers refuse. */
+/** Splits a range around .0 and .255. It stops at `RANGES_MAX` + 1 pieces, which the Managers refuse anyway. */
 function withoutBuggy(text: string): readonly string[] {
   const range = parseRange(text);
   if (range === null || familyOfRange(range) === "ipv6") return [text];

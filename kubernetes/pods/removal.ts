@@ -1,4 +1,4 @@
-/** Tells the end of a pod in an upgrade from that in a removal of Ananta. */
+/** Detects whether a pod stops for an upgrade, or because Ananta is being uninstalled. */
 import { sleep } from "../../lib/client/watch.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { nodeClock } from "../../lib/runtime/node/clock.js";
@@ -7,12 +7,12 @@ import type { Resource } from "../api/reflector.js";
 import type { Part } from "./identities.js";
 
 /**
- * The service account and its rights are deleted together with the DaemonSet. But an API server that starts refuses
- * requests, too, so only this many refusals in a row count, a second apart.
+ * Number of refusals in a row, a second apart, that mean an uninstall, which deletes the pod's service account. Fewer
+ * are not enough, because an API server that is starting also refuses requests.
  */
 const REFUSALS = 15;
 
-/** A namespace that is deleted loses its pods before its DaemonSets. False if the API server does not answer. */
+/** True if the DaemonSet or the namespace, whose pods go first, is deleted. False if the API server does not answer. */
 export async function isRemoved(api: KubernetesApi, namespace: string, part: Part, clock: Clock = nodeClock) {
   const stateOf = (path: string) =>
     api.request("GET", path).then(

@@ -1,4 +1,4 @@
-/** The progress of a rotation of the CA, and its last step. All of it is in the API server, so any keeper goes on. */
+/** The progress of a CA rotation, and its last step. All state is in the API server, so a new keeper can continue. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import { factsOf } from "../../lib/runtime/node/tls/ca.js";
@@ -7,7 +7,7 @@ import { COMPONENT, type Namespace } from "./namespace.js";
 import { hasEnded, type Nodes, type OwnPod } from "./resources.js";
 import { SIGNED_BY, type Trust, TRUST_MAP } from "./trust.js";
 
-/** Time in ms in which MUXes and agents get their certificates and connect again. They then get the key together. */
+/** Delay in ms before the MUX key is rotated, so that MUXes and agents have reconnected and all get it at once. */
 const RECONNECT_MS = 10_000;
 
 export interface NodeProgress {
@@ -30,13 +30,13 @@ export function progressOf(pin: string, pods: readonly OwnPod[], nodes: Nodes): 
 export interface KeptSite {
   readonly client: Pick<Client, "changeAgain">;
   readonly epoch: number;
-  /** Asks for a backup. The result tells whether it has been made. */
+  /** Requests a backup. The returned function tells whether it has been made. */
   readonly backUp: () => () => boolean;
 }
 
 /**
- * Replaces the key of the MUXes after each rotation. The keeper reaches only Managers of the new CA, and those tell
- * the key to nobody with the former one. The step counts once a backup has the key, as a rebuild could undo it before.
+ * Replaces the key of the MUXes after each CA rotation. The keeper reaches only Managers with the new CA, and they send
+ * the key to no peer with the old one. The step is complete once a backup has the key; before, a rebuild could undo it.
  */
 export class MuxKeyRotation {
   readonly #env: ControllerEnv;

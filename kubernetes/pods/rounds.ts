@@ -1,4 +1,4 @@
-/** Work that compares what is with what should be: at once after a change, and also from time to time. */
+/** A reconciliation loop. It runs a round immediately after a change, and also periodically. */
 import { type ControllerEnv, pause, persist } from "../pause.js";
 
 export class Rounds {

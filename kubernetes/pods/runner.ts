@@ -1,9 +1,9 @@
 /**
  * `ananta-kubernetes run PART [FLAG...]`: the process of a pod. It gets the pod's certificate, completes the settings,
- * and runs the part with the flags. Beside an agent it keeps the roster, and beside a MUX the guard.
+ * and runs the part with the flags. For an agent it also writes the roster, and for a MUX it runs `mux-guard.ts`.
  *
- * An agent that ends leaves its programs on the node, so that connections outlive an upgrade. When its DaemonSet has
- * gone, the runner removes them.
+ * An agent that ends leaves its eBPF programs on the node, so that connections outlive an upgrade. When its DaemonSet
+ * has gone, the runner removes them.
  */
 import { spawn } from "node:child_process";
 import { once, setMaxListeners } from "node:events";
@@ -82,7 +82,7 @@ export function startRunner(
       const removal = spawn(process.execPath, [fileURLToPath(mainOf(part)), "--remove"], { stdio: "inherit" });
       const [code] = (await once(removal, "exit")) as [number | null];
       if (code !== 0) throw new AnantaError("FAILED_PRECONDITION", `the ${part} could not be removed from this node`);
-      // Also the agent's pod does, for a node that has had a MUX in the past.
+      // The agent's pod removes the MUX's nftables table too, in case this node once had a MUX.
       await Promise.all([removeGuard(), site.leave(), rm(join(DATA_FOLDER, ROSTER_FILE), { force: true })]);
     },
   };

@@ -1,4 +1,4 @@
-/** The API server for the pods of the chart. They do without the official client, which takes 70 MB. */
+/** Client of the API server for the pods of the chart. It avoids the official client, which needs 70 MB. */
 import { readFile } from "node:fs/promises";
 import { AnantaError } from "../../lib/core/errors.js";
 import { formatHostPort } from "../../lib/runtime/node/address.js";

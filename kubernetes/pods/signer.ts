@@ -25,7 +25,7 @@ interface Signer {
 const isOpen = ({ status }: SigningRequest): boolean =>
   status?.certificate === undefined && (status?.conditions ?? []).every(({ type }) => type === "Approved");
 
-/** Runs until the signal ends it. Each answer is a change, which leads to the next step. */
+/** Runs until the signal aborts. Each write triggers a watch event, and so the next step: approve, sign, annotate. */
 export function signRequests(signer: Signer, signal: AbortSignal, listed: () => void): Promise<void> {
   const { env, namespace } = signer;
   const requests: Reflector<SigningRequest, SigningRequest> = new Reflector(env, namespace.api, {
@@ -35,7 +35,7 @@ export function signRequests(signer: Signer, signal: AbortSignal, listed: () => 
     changed: (_, request) => {
       if (request === null) return;
       if (isOpen(request)) return void persist(env, signal, "cannot answer a request", () => answer(signer, request));
-      // The attempts end with the request, which Kubernetes deletes after an hour.
+      // Retries end when the request is gone. Kubernetes deletes it after an hour.
       void persist(env, signal, "cannot annotate a pod", async () => {
         if (requests.items.has(keyOf(request.metadata))) await annotate(signer, request);
       });
@@ -44,7 +44,7 @@ export function signRequests(signer: Signer, signal: AbortSignal, listed: () => 
   return requests.run(signal, listed);
 }
 
-/** Notes for `ca show` that a pod has a certificate of the present CA. A webhook may refuse it, so it comes last. */
+/** Annotates the pod with its certificate's CA, for `ca show`. A webhook may refuse that, so it follows the signing. */
 async function annotate({ namespace, clusterCa }: Signer, { spec, status }: SigningRequest): Promise<void> {
   const ca = clusterCa.trust?.ca;
   if (ca === undefined || !atob(status?.certificate ?? "").endsWith(ca)) return;
@@ -52,7 +52,7 @@ async function annotate({ namespace, clusterCa }: Signer, { spec, status }: Sign
   await namespace.patch("pods", boundTo(spec, "pod-name") ?? "", { metadata: { annotations } });
 }
 
-/** Approves a request, or signs one that is approved. An approval by somebody else does not change its identity. */
+/** Approves a request, or signs an approved one. The identity follows from its author, whoever has approved it. */
 async function answer({ env, namespace, clusterCa, nodes }: Signer, { metadata, spec, status }: SigningRequest) {
   const { name, resourceVersion } = metadata;
   const write = async (part: string, change: object): Promise<void> => {
@@ -83,7 +83,7 @@ async function answer({ env, namespace, clusterCa, nodes }: Signer, { metadata, 
   env.log.info("signed a certificate", { request: name, identity: identityPath(identity) });
 }
 
-/** A node may be named like the hashed name of another one. The older one has that name in the site. */
+/** Returns an older node that already has this name in the site. A node's name can equal another's hashed name. */
 function rivalOf(node: ClusterNode, nodes: Nodes): ClusterNode | undefined {
   const name = serverNameOf(node.name);
   const isOlder = (other: ClusterNode): boolean => (other.createdAt ?? "") <= (node.createdAt ?? "");

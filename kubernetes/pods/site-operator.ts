@@ -1,7 +1,7 @@
 /**
- * `ananta-kubernetes keep`: the operator of a site inside the cluster. It is the only process with the key of the
- * authority. It signs without the Managers, which need their certificates to start. It also runs the Managers.
- * While it is away, new pods wait.
+ * `ananta-kubernetes keep`: the keeper, a Kubernetes operator for a site inside the cluster. It runs the Managers, and
+ * is the only process with the CA's key. It signs without the Managers, which need their certificates to start. While
+ * it is down, new pods wait for their certificates.
  */
 import { setMaxListeners } from "node:events";
 import { z } from "zod";
@@ -49,7 +49,7 @@ const siteOperatorSettings = z.object({
 
 /** Time in ms between two searches for hosts without a node. */
 const ROUND_MS = 10_000;
-/** The same for work that waits for a new CA or epoch. */
+/** Time in ms between two rounds of the work that waits for a new CA or epoch. */
 const SHORT_ROUND_MS = 1_000;
 /** File from which `ananta status` in this pod reads the problems of the chart. The chart names it, too. */
 const PROBLEMS_FILE = "problems.json";

@@ -1,4 +1,4 @@
-/** The work of an operator in a site inside the cluster: its addresses, and deleted nodes. */
+/** The keeper's routine changes to the site: it applies the chart's AddressPools, and removes deleted nodes. */
 import { type ObjectClient, operator } from "../../lib/client/index.js";
 import { watchObjects } from "../../lib/client/watch.js";
 import { AnantaError } from "../../lib/core/errors.js";
@@ -20,11 +20,11 @@ export const prepareSite = (
 ): Promise<void> =>
   applyPools(client, addresses.length === 0 ? pools : { ...pools, kubernetes: { addresses: [...addresses] } });
 
-/** Prepares each epoch once. A wrong pool gives an Event, and keeps the keeper from nothing else. */
+/** Applies the chart's pools once per cluster epoch. An invalid pool causes an Event, and blocks no other work. */
 export class Preparation {
   /** The last epoch that has the pools. */
   epoch: number | null = null;
-  /** Why a later one lacks them. */
+  /** Reason why the current epoch lacks the pools. */
   problem = "the Managers do not have the AddressPools yet";
   readonly #env: ControllerEnv;
   readonly #namespace: Namespace;
@@ -59,11 +59,11 @@ export class Preparation {
   }
 }
 
-/** Removes the hosts and MUXes of deleted nodes. A host that stayed would keep its address from the next node. */
+/** Removes the hosts and MUXes of deleted nodes. A stale host would block its address for a new node. */
 export class FormerNodes {
   readonly #client: ObjectClient;
   readonly #log: Log;
-  /** Names that had no node in the last round. A new node may be known here later than its host. */
+  /** Names without a node in the last round. Removal takes two rounds: a new host may appear before its node. */
   #missing: ReadonlySet<string> = new Set();
 
   constructor(client: ObjectClient, log: Log) {

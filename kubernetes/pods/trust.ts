@@ -1,6 +1,6 @@
 /**
  * The peers that the pods of a site trust. The keeper publishes them in a ConfigMap, so the API server vouches for a
- * new CA, and the former one has no say (docs/internals/decisions/0180-trust-from-the-api-server.md).
+ * new CA, without a signature by the former CA (docs/internals/decisions/0180-trust-from-the-api-server.md).
  */
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
@@ -25,7 +25,7 @@ const trustData = z.object({
   clusterId: z.string().regex(/^[0-9a-f]+$/),
   /** The only valid CA, as PEM. */
   ca: z.string().refine(isCertificate),
-  /** Marks of the nodes that exist, with spaces between. */
+  /** `markOf` each existing node, separated by spaces. */
   nodes: z.string(),
   /** Pin of the CA under which the key of the MUXes was made. */
   muxKeyOf: z.string(),
@@ -36,10 +36,10 @@ export type Trust = z.infer<typeof trustData>;
 /** Returns null for data that are missing or damaged. */
 export const readTrust = (data: unknown): Trust | null => trustData.safeParse(data).data ?? null;
 
-/** Stands for a node in certificates: the last 48 bits of its UID. A later node of the same name has another one. */
+/** Identifies a node in certificates: the last 48 bits of its UID. A new node of the same name has another mark. */
 export const markOf = (uid: string): string => uid.slice(-12);
 
-/** Certificates of the keeper, and those that release 0.3.0 has signed, name no node. */
+/** Accepts certificates of the CA unless their node was deleted. The keeper's, and those of 0.3.0, name no node. */
 export function ruleOf({ ca, nodes }: Trust): PeerRule {
   const { publicKey } = new X509Certificate(ca);
   const marks = new Set(nodes.split(" "));

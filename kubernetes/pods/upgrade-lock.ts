@@ -14,9 +14,9 @@ const LOCK_MAP = "ananta-upgrade";
 const POLL_MS = 1_000;
 /** Longest wait in ms. The chart's grace period is 300 s, and Kubernetes may need half of it to delete a namespace. */
 export const LOCK_WAIT_MS = 270_000;
-/** Number of polls in a row that must find the holder's successor ready, so that MUXes and hosts know of it. */
+/** Number of polls in a row that must find the holder's successor ready, so that MUXes and hosts have seen it. */
 const READY_POLLS = 3;
-/** The same for a holder without a successor, and for refusals, which begin when Ananta is removed. */
+/** Number of polls after which a holder without a successor is ignored, or lasting refusals mean an uninstall. */
 const GONE_POLLS = 10;
 
 interface Owner {
@@ -25,7 +25,7 @@ interface Owner {
   readonly pod: string;
 }
 
-/** Resolves when the pod may stop: at once, unless an upgrade ends it. */
+/** Resolves when the pod may stop: at once, unless an upgrade replaces it. */
 export async function takeUpgradeLock({ clock, log }: ControllerEnv, namespace: Namespace, own: Owner): Promise<void> {
   let seen = { state: "", polls: 0 };
   /** Returns the number of polls in a row with this state. */
@@ -51,7 +51,7 @@ export async function takeUpgradeLock({ clock, log }: ControllerEnv, namespace: 
     await namespace.writeMap(LOCK_MAP, lock, { holder: `${own.part}/${own.node}/${own.pod}` });
     return true;
   };
-  // Without the API server no successor would come.
+  // During an upgrade the pod keeps running while the API server fails, because no successor could start.
   const afterFailure = (caught: unknown): boolean =>
     !isUpgrade || (count(messageOf(caught)) >= GONE_POLLS && hasStatus(caught, UNAUTHORIZED, FORBIDDEN));
 
@@ -59,7 +59,7 @@ export async function takeUpgradeLock({ clock, log }: ControllerEnv, namespace: 
   while (!(await mayStop().catch(afterFailure)) && clock.nowMs() < untilMs) await sleep(clock, POLL_MS);
 }
 
-/** False for a pod that is deleted by hand, whose container or node restarts, or whose DaemonSet goes. */
+/** True if a rolling update replaces the pod. False for a deletion by hand, a restart, or a deleted DaemonSet. */
 async function isReplaced(namespace: Namespace, own: Owner, wasReplaced: boolean): Promise<boolean> {
   const set = (await namespace.get("daemonsets", `ananta-${own.part}`))?.metadata;
   if (set === undefined || set.deletionTimestamp !== undefined) return false;

@@ -1,8 +1,8 @@
 /**
- * The step of a pass that writes to the site. It finds a place for each Vip that should exist, and removes the others.
+ * The step of a pass that writes to the site. It applies each Vip that should exist, and deletes the others.
  *
  * 1. Vips without any attempt are deleted. That comes first, because their address may go to another group.
- * 2. Addresses that are in a status get their Vips back, before any other claim can ask for them or be given them.
+ * 2. Addresses that are in a status get their Vips back, before another claim can request or be assigned them.
  * 3. The first attempts of all claims are applied together, then the second ones of those refused, and so on.
  * 4. Vips that another one has replaced are deleted, and then the pools and security groups that no Vip names.
  */
@@ -10,9 +10,9 @@ import type { Attempt } from "../translate/frontend.js";
 import type { Problem } from "../translate/placement.js";
 import type { SiteView, StoredVip } from "./site-view.js";
 
-/** The need for one address. */
+/** A request for one address, by a frontend or by a rule of an EgressAddress. */
 export interface Claim {
-  /** The first one that the Managers accept counts. Empty: there should be no Vip. */
+  /** Tried in order until the Managers accept one. Empty: there should be no Vip. */
   readonly attempts: readonly Attempt[];
   /** Returns the claim's Vips that the site has now. There are two while one replaces the other. */
   readonly stored: () => readonly StoredVip[];
@@ -21,11 +21,10 @@ export interface Claim {
 /** The Managers' answer to a claim. */
 export interface Allocation {
   readonly accepted: Attempt | null;
-  /** Reason of the last refusal of an attempt that is wanted. */
+  /** The Managers' reason for refusing the requested address; null: they have not refused it. */
   readonly refusal: string | null;
 }
 
-/** Returns the allocation of a claim. */
 export type Allocations = (claim: Claim) => Allocation;
 
 const UNANSWERED: Allocation = { accepted: null, refusal: null };
@@ -35,7 +34,7 @@ const PENDING: Problem = { reason: "Pending", message: "the Managers have the ad
 export const obsoleteOf = ({ stored }: Claim, { accepted }: Allocation): readonly string[] =>
   stored().flatMap(({ name }) => (name === accepted?.vipName ? [] : [name]));
 
-/** `vip` is the one that serves after the allocation. */
+/** Returns the reason why a claim is not served, or null. `vip` is the claim's Vip after the allocation. */
 export function problemOf({ refusal }: Allocation, vip: StoredVip | undefined): Problem | null {
   if (refusal !== null) return { reason: "Refused", message: refusal };
   const { networkProblem = null, isInForce = false } = vip ?? {};
@@ -56,7 +55,7 @@ export async function allocate(site: SiteView, claims: readonly Claim[]): Promis
 export const restoreFormer = (site: SiteView, claims: readonly Claim[]): Promise<unknown> =>
   site.apply(claims.flatMap(({ attempts }) => attempts.filter(({ isFormer }) => isFormer)));
 
-/** Step 3 alone, which takes no Vip away. */
+/** Performs only step 3, and so deletes no Vip. */
 export async function tryAttempts(site: SiteView, claims: readonly Claim[]): Promise<Allocations> {
   const allocations = new Map<Claim, Allocation>();
   const allocationOf: Allocations = (claim) => allocations.get(claim) ?? UNANSWERED;
@@ -75,13 +74,13 @@ export async function tryAttempts(site: SiteView, claims: readonly Claim[]): Pro
   }
 }
 
-/** `reason` is null if the attempt was accepted. A fallback does not make up for the refusal of what was wanted. */
+/** `reason` is null if the attempt was accepted. An accepted fallback keeps the earlier refusal in the result. */
 function after({ refusal }: Allocation, attempt: Attempt, reason: string | null): Allocation {
   const decides = attempt.rank === "wanted" || (attempt.rank === "spare" && reason === null);
   return { accepted: reason === null ? attempt : null, refusal: decides ? reason : (refusal ?? reason) };
 }
 
-/** The Managers choose no address that another Vip of the request names, even if they refuse that one. */
+/** Retries refused Vips that accept any address: the Managers skip addresses that even a refused Vip names. */
 async function applyAll(site: SiteView, attempts: readonly Attempt[]): Promise<ReadonlyMap<Attempt, string>> {
   const refused = new Map(await site.apply(attempts));
   const forAny = [...refused.keys()].filter(({ objects }) => objects.some(({ vip }) => vip?.address === ""));

@@ -1,7 +1,6 @@
 /**
- * Sends many independent changes in few requests. The Managers take a request as a whole or not at all, so after a
- * refusal the changes that it names are taken out, and the others are sent again. One wrong Service thus holds up no
- * other one.
+ * Sends many independent changes in few requests. The Managers apply a request completely or not at all, so after a
+ * refusal the changes that it names are removed, and the rest is sent again. One invalid Service thus blocks no other.
  */
 import { AnantaError, type ErrorCode } from "../../lib/client/index.js";
 import {
@@ -15,7 +14,7 @@ import { NO_POOL_ADVICE } from "../translate/placement.js";
 export interface Batching<Change, Part> {
   /** Returns the objects or names that a change still has to send. Changes may have parts in common. */
   partsOf(change: Change): readonly Part[];
-  /** Share of a request that a part takes, 0 to 1. */
+  /** Fraction of a request's size limit that a part uses, 0 to 1. */
   shareOf(part: Part): number;
   send(parts: readonly Part[]): Promise<void>;
 }
@@ -23,7 +22,7 @@ export interface Batching<Change, Part> {
 /** Codes that say that something is wrong with the request. All others are about the Managers or the caller. */
 const REFUSALS: readonly ErrorCode[] = ["INVALID_ARGUMENT", "FAILED_PRECONDITION", "ALREADY_EXISTS"];
 
-/** The operator of a tenant may also lack the right to one object, which the error then names. */
+/** True if the request's content is refused. That includes a missing permission for an object that the error names. */
 export const isRefusal = (error: AnantaError): boolean =>
   REFUSALS.includes(error.code) || (error.code === "PERMISSION_DENIED" && serverProblems(error).length > 0);
 
@@ -77,7 +76,7 @@ function reasonsIn<Part>(error: AnantaError, parts: readonly Part[]): ReadonlyMa
   return new Map(lastFirst.map((problem) => [parts[problem.object], inTermsOfCluster(problem)]));
 }
 
-/** The Managers advise in the terms of a Vip, which the user has not written. */
+/** Replaces the Managers' advice, which refers to fields of a Vip. The user has written only a Service. */
 const ADVICE: Partial<Record<ProblemCause, string>> = {
   "no-address-pool": NO_POOL_ADVICE,
   "address-contradicted": "request one of its addresses, or none",

@@ -1,4 +1,4 @@
-/** The cluster as the controller knows it: its Services by group, their endpoints, the pods and the nodes. */
+/** The controller's cache of the cluster: its Services by group, their endpoints, the pods and the nodes. */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { KubernetesApi } from "../api/api.js";
@@ -32,7 +32,7 @@ const ifSharing = (service: Service | null): Service | null => (service && keyOf
 
 const labelKey = (namespace: string, label: readonly string[] = []): string => [namespace, ...label].join(" ");
 
-/** The part of a pod that decides about its membership, beyond what its endpoints say. */
+/** The fields of a pod that affect its pool membership and that its endpoints lack, as a text to compare. */
 const membershipOf = (pod: Pod | null): string | null =>
   pod !== null && (pod.gate?.isOtherwiseReady === true || pod.identity !== pod.uid)
     ? `${pod.identity} ${pod.gate?.isOtherwiseReady === true}`
@@ -52,7 +52,7 @@ export class ClusterView implements Cluster {
   /** By namespace and the first label of the selector. */
   readonly #servicesByLabel = new MultiIndex<Service>();
   readonly #slicesByService = new MultiIndex<Slice>();
-  /** Null: a node has changed since they were collected. */
+  /** Cached addresses of all nodes; null: a node has changed since. */
   #nodeAddresses: ReadonlySet<string> | null = null;
 
   constructor(env: ControllerEnv, api: KubernetesApi, options: ViewOptions) {
@@ -83,7 +83,7 @@ export class ClusterView implements Cluster {
           const ifAny = (service: Service | null) => (service && addressOf(service) ? service : null);
           this.#servicesByAddress[family].replace(ifAny(before), ifAny(after), addressOf);
         }
-        // A pass takes all groups of a key together, so one of the former peers is enough.
+        // A pass includes all groups with the same sharing key, so marking one former peer is enough.
         const [peer] = before === null || cause === "status" ? [] : this.peersOf(before);
         if (peer !== undefined) changed(groupOf(owner, peer));
       },
@@ -115,7 +115,7 @@ export class ClusterView implements Cluster {
     });
   }
 
-  /** Follows the cluster until the signal ends it. Calls `complete` as soon as it has all kinds. */
+  /** Watches the cluster until the signal aborts. Calls `complete` as soon as all kinds have been listed. */
   run(signal: AbortSignal, complete: () => void): Promise<void> {
     return runAll(
       [this.#services, this.#slices, this.#nodes, ...(this.findsPods ? [this.pods] : [])],
@@ -152,20 +152,20 @@ export class ClusterView implements Cluster {
     return this.#servicesByGroup.get(group);
   }
 
-  /** See `ShortNames.groupOf`. If several groups of the namespace have the short name, it is that of the oldest. */
+  /** See `ShortNames.groupOf`. If several groups of the namespace have the short name, the oldest one is returned. */
   groupWithShortName(short: string, namespace: string | undefined): string | undefined {
     const own = this.#servicesByShortGroup.get(short).filter((service) => service.namespace === namespace);
     const [oldest] = own.sort((a, b) => (a.createdAt + a.key < b.createdAt + b.key ? -1 : 1));
     return oldest && groupOf(this.#options.owner, oldest);
   }
 
-  /** Services of all namespaces with the sharing key of this one. */
+  /** Returns the Services of all namespaces that have the same sharing key as `service`, including itself. */
   peersOf(service: Service): readonly Service[] {
     const key = keyOfSharing(service);
     return key === null ? [] : this.#servicesBySharingKey.get(key);
   }
 
-  /** Adds the groups that may share an address with one of these, by their keys or their statuses. */
+  /** Returns `groups` and, transitively, all groups with the same sharing key or the same address in a status. */
   withPeers(groups: readonly string[]): readonly string[] {
     const all = new Set(groups);
     const seen = new Set<readonly Service[]>();

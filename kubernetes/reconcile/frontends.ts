@@ -1,6 +1,6 @@
 /**
- * The frontends of a pass. A Service that asks to leave or join a shared address is tried at its new place first. If
- * that fails, it is planned as if it had not asked, and so keeps its address and ports (P2 in `translate/placement`).
+ * Plans the frontends of a pass. If a Service asks to leave or join a shared address, the new address is tried first.
+ * If that fails, the request is ignored, and the Service keeps its address and ports (P2 in `translate/placement`).
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { groupBy } from "../../lib/core/group-by.js";
@@ -23,7 +23,7 @@ import type { ClusterView } from "./cluster-view.js";
 import { isOfFamily, sharedVipsOf } from "./shared-vips.js";
 import type { SiteView, StoredVip } from "./site-view.js";
 
-/** One address of some groups, and the objects for it. */
+/** A frontend with the groups that share its address. */
 export interface PlannedFrontend extends Frontend {
   readonly family: AddressFamily;
   readonly groups: readonly string[];
@@ -69,7 +69,7 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
   const recipientOf = new Map(
     sharedVips.flatMap(({ recipient, leavers }) => leavers.map((one) => [one, recipient] as const)),
   );
-  // Those that are served and cannot leave are guests of the recipient.
+  // A served Service that cannot get another address stays in the frontend that keeps its Vip, as a guest.
   const hostOf = ({ services }: Sharers) =>
     services.filter((one) => stays(one) && !isTakenIn(one, family)).flatMap((one) => recipientOf.get(one) ?? [])[0];
   const byHost = groupBy(joined, (sharers) => (kept.has(sharers) ? sharers : (hostOf(sharers) ?? sharers)));
@@ -80,7 +80,7 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
       ...(kept.get(host) ?? []).flatMap(({ vip }) => (site.hasVip(vip.name) && site.vipAt(vip.address)) || []),
       ...vipsOf(site, groups, family).filter(({ name }) => !settled.has(name)),
     ];
-    // The former Vip of a Service that joins must not let it displace those that have the address.
+    // Prefer the Vip with the shared address, so that a joining Service's old Vip cannot displace its users.
     const shared = stored().filter((vip) => vip.address === host.address);
     const leavers = host.services.filter((service) => recipientOf.has(service) && !stays(service));
     const placed = host.services.map((service) => (leavers.includes(service) ? { ...service, ingress: [] } : service));
@@ -94,7 +94,7 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
 
 const withoutRequest = (service: Service): Service => ({ ...service, addresses: [], addressPool: null });
 
-/** Gives the Services that move their new places, and takes nothing from the present ones. */
+/** Applies the new Vips of moving Services, and leaves their old Vips. Returns the Services that cannot move. */
 async function tryMoves(planning: Planning, frontends: readonly PlannedFrontend[]): Promise<Staying> {
   const moves = frontends
     .filter(({ movers }) => movers.length > 0)
@@ -129,7 +129,7 @@ function refusalOf(
 
 function isMoving(planning: Planning, service: Service, family: AddressFamily): boolean {
   const vip = keyOfSharing(service) === null ? undefined : planning.site.vipAt(formerAddress(service, family) ?? "");
-  // With another key it has no claim to the Vip.
+  // A Service whose sharing key differs from that of the Vip's group has no right to the Vip.
   if (!vip || !planning.cluster.peersOf(service).some((peer) => groupOf(planning.owner, peer) === vip.group))
     return false;
   const request = requestOf(service, family);
@@ -148,7 +148,7 @@ export function outcomeOf(
   const { served, problems, family } = frontend;
   const { accepted } = allocation;
   const isServed = served.has(service.key);
-  // After a refusal the stored Vip serves as before: those Services that it had.
+  // After a refusal the stored Vip is unchanged, and serves the Services that have its address in their status.
   const vip = (isServed ? frontend.stored() : []).find(({ name, address }) =>
     accepted === null ? hasAddress(service, address) : name === accepted.vipName,
   );

@@ -1,4 +1,4 @@
-/** Items by a key that several of them share. */
+/** A multimap: each key has a list of items. */
 export class MultiIndex<Item> {
   readonly #lists = new Map<string, readonly Item[]>();
 

@@ -1,18 +1,19 @@
 /**
- * Decides whether nodes are probed at kube-proxy's health port. k3s binds that port to loopback, and replacements of
- * kube-proxy have none. If no node answers there, the probe is left out until another replica becomes active. The MUXes
- * still notice dead nodes. A port that has answered for some time is kept: when that one closes, kube-proxy has failed.
+ * Decides whether nodes get a health check at kube-proxy's health port. k3s binds that port to loopback, and
+ * replacements of kube-proxy have none. If no node answers, the check is dropped until another replica becomes active.
+ * The MUXes still detect dead nodes. Once the port has answered for `PROOF_MS`, the check stays: a closed port then
+ * means that kube-proxy has failed.
  */
 import type { EditableObject } from "../../lib/client/index.js";
 import type { ControllerEnv } from "../pause.js";
 
-/** Time in ms for which a member must be up to prove the port. Members may be up before their first probes. */
+/** Time in ms for which nodes must be up to confirm the port. A member may count as up before its first check. */
 const PROOF_MS = 30_000;
 
 export class NodeHealthCheck {
   readonly #env: ControllerEnv;
   #port: number | null;
-  /** Time in ms at which a node was first up. */
+  /** Time in ms since which some node has been up; Infinity: none is. */
   #upAtMs = Infinity;
 
   constructor(env: ControllerEnv, port: number | null) {
@@ -20,12 +21,12 @@ export class NodeHealthCheck {
     this.#port = port;
   }
 
-  /** Null: no probe. */
+  /** Port of the health check; null: nodes are not checked. */
   get port(): number | null {
     return this.#port;
   }
 
-  /** Takes the status of any pool. Returns true if `port` has changed. */
+  /** Call with each pool status; pools with other health checks are ignored. Returns true if `port` has changed. */
   observe({ backendPool, status }: EditableObject): boolean {
     const nowMs = this.#env.clock.nowMs();
     if (this.#port === null || backendPool?.probe?.port !== this.#port || nowMs - this.#upAtMs >= PROOF_MS)

@@ -1,11 +1,14 @@
 /**
  * One pass over some groups of Services, in three steps. Each returns a new value:
  *
- *     plan       what the Services ask for -> frontends, each with the places to try (`plan.ts`)
+ *     plan       what the Services ask for -> frontends, each with the addresses to try (`plan.ts`)
  *     allocate   frontends -> the Managers' answers (`allocation.ts`)
  *     report     both -> the status that each Service should have (`reports.ts`)
  *
- * The EgressAddresses are in the same requests, so that a pod with several rules gets them together.
+ * Data flow: a Service's `Request` -> a `Placement`, which lists `Candidate` addresses -> an `Attempt` with the objects
+ * for each -> a `Claim` of all attempts -> the Managers' `Allocation` -> an `Outcome` per family -> a `Report`.
+ *
+ * EgressAddresses are sent in the same requests, so that all egress rules of a pod take effect together.
  */
 import type { AddressPools } from "../translate/address-pools.js";
 import { allocate, type Allocations, type Claim } from "./allocation.js";
@@ -13,12 +16,12 @@ import { type PassInput, plan } from "./plan.js";
 import { type GroupResult, report } from "./reports.js";
 
 export interface PassResult {
-  /** Also has the other claims. */
+  /** Also covers `otherClaims`. */
   readonly allocationOf: Allocations;
   readonly groups: ReadonlyMap<string, GroupResult>;
 }
 
-/** `groups` must have all groups of a sharing key or an address, or none. */
+/** Groups with the same sharing key or address must be in `groups` together. */
 export async function reconcile(
   input: PassInput,
   groups: readonly string[],

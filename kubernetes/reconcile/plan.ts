@@ -1,4 +1,4 @@
-/** The first step of a pass: what the Services ask for, as frontends with the places to try. */
+/** The first step of a pass: turns the Services' requests into frontends, each with the addresses to try. */
 import type { AddressPools } from "../translate/address-pools.js";
 import type { Choice } from "../translate/backends.js";
 import type { Backends, FrontendInput } from "../translate/frontend.js";
@@ -22,17 +22,17 @@ export interface PassInput {
   readonly choiceOf: (service: Service) => Choice;
   readonly outboundOf: FrontendInput["outboundOf"];
   readonly releasedBy: FrontendInput["releasedBy"];
-  /** Gets the key of a Service. */
+  /** Returns the egress problem of the Service with this key. */
   readonly egressProblemOf: (key: string) => Problem | null;
   readonly nodeHealthCheck: NodeHealthCheck;
 }
 
-/** The cluster may change during a pass, and the status must tell what was sent. Later steps therefore read this. */
+/** Snapshot for the later steps. The cluster may change during a pass, but a status must describe what was sent. */
 export interface Plan {
   readonly planning: Planning;
-  /** By group, with the Services that the controller lets go of. */
+  /** Services by group, including those that the controller no longer serves. */
   readonly services: ReadonlyMap<string, readonly Service[]>;
-  /** By the key of each Service to serve. */
+  /** Kind of backends of each Service to serve, by its key. */
   readonly choices: ReadonlyMap<string, Choice>;
   readonly frontends: readonly PlannedFrontend[];
 }

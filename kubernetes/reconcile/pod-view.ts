@@ -4,7 +4,7 @@ import { Reflector } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";
 import { type Pod, type RawPod, readPod } from "../translate/pod.js";
 
-/** Null: the pod did not, or does not, exist. The two differ in their UID if a pod has replaced one of its name. */
+/** `before` is null for a new pod, and `after` for a deleted one. Their UIDs differ if a pod was replaced. */
 export type PodListener = (before: Pod | null, after: Pod | null) => void;
 
 export class PodView {

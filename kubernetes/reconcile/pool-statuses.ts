@@ -1,6 +1,6 @@
 /**
- * The status of the pools: which members the agents have, and which ones the MUXes use. A watch reports changes at
- * once. Listings correct it, because a replica that is cut off from its leader keeps a watch open.
+ * The status of the backend pools: which members the agents have found, and which the MUXes use. A watch reports
+ * changes at once. Listings correct it, because a Manager that is cut off from its leader keeps a stale watch open.
  */
 import type { EditableObject, ObjectClient } from "../../lib/client/index.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -14,7 +14,7 @@ interface PoolStatus {
   readonly faults: readonly MemberFault[];
   /** True if some member has no fault. */
   readonly hasSoundMember: boolean;
-  /** Members that were up when all MUXes last had the pool, by `keyOf`. */
+  /** Members that were up when the pool was last Ready, that is, in force at all MUXes. Formatted by `keyOf`. */
   readonly inForce: readonly string[];
 }
 
@@ -29,7 +29,7 @@ export class PoolStatuses {
   readonly #nodeHealthCheck: NodeHealthCheck;
   readonly #changed: (group: string | null) => void;
   readonly #pools = new Map<string, PoolStatus>();
-  /** Pools with an event since the listing under way began. It may be wrong about them. */
+  /** Pools with a watch event since the running listing began, which may be stale for them. Null: none runs. */
   #heard: Set<string> | null = null;
 
   /** Calls `changed` with the group of each pool whose status has changed; null for a pool of all groups. */
@@ -57,7 +57,7 @@ export class PoolStatuses {
     return this.#pools.get(pool)?.faults ?? null;
   }
 
-  /** Returns a test for the members to which all MUXes send. O(the pool's members). */
+  /** Returns a predicate that is true for the members to which all MUXes send traffic. O(the pool's members). */
   inForceIn(pool: string): (member: Member) => boolean {
     const keys = new Set(this.#pools.get(pool)?.inForce);
     return (member) => keys.has(keyOf(member));
@@ -98,7 +98,7 @@ export class PoolStatuses {
     const members = backendPool?.members ?? [];
     const healthAt = (at: number): string | undefined => status?.members[at]?.health;
     const isReady = status?.conditions.find(({ type }) => type === "Ready")?.status === true;
-    // A health port that no node has ever had is not probed, so a closed one means that kube-proxy has failed.
+    // `NodeHealthCheck` drops a port at which no node answers, so a node that is down here has a failed kube-proxy.
     const checksProxy = backendPool?.probe?.port === this.#nodeHealthCheck.port;
     const faults = members.flatMap(({ dip, role }, at) => {
       const verdict = checksProxy && healthAt(at) === "down" ? "failing" : status?.members[at]?.verdict;
@@ -113,7 +113,7 @@ export class PoolStatuses {
     if (isEqual(before, after)) return;
     this.#pools.set(name, after);
     const group = groupIn(this.#owner, pool);
-    // The health of one node is no reason for a pass over all Services.
+    // The shared pool of all nodes causes a pass over all Services only if it had or has no working member.
     const mayHaveNone = [before, after].some((one) => one?.hasSoundMember !== true);
     if (group !== null || mayHaveNone) this.#changed(group);
   }

@@ -4,7 +4,7 @@
  *
  * (G1) The Services of a pod are found by their selectors, because its EndpointSlices may come later.
  * (G2) No gate waits for a Service that cannot send to the pod: one with nodes as DIPs, whose kube-proxy wants a ready
- *      pod, or one whose address is not served. A pod without any Service passes when it is otherwise ready.
+ *      pod, or one whose address is not served. Without any Service, the gate opens when the pod is otherwise ready.
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import type { KubernetesApi } from "../api/api.js";
@@ -20,7 +20,7 @@ import type { Service } from "../translate/resources.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import type { PassInput } from "./plan.js";
 
-/** UIDs of the pods that are in force for a Service, in each family that gates wait for. */
+/** For each family that gates wait for, the UIDs of a Service's pods to which all MUXes send traffic. */
 type Admitted = readonly (readonly [AddressFamily, ReadonlySet<string>])[];
 
 const waits = (pod: Pod | null): pod is Pod => pod?.gate?.isOpen === false && pod.gate.isOtherwiseReady;
@@ -30,7 +30,7 @@ export class ReadinessGates {
   readonly #api: KubernetesApi;
   readonly #input: PassInput;
   readonly #queue: WriteQueue;
-  /** UIDs of the pods that wait, by the group of the first Service that holds them. */
+  /** UIDs of the pods whose gate is closed, by the group of the first Service that they wait for. */
   readonly #held = new Map<string, Set<string>>();
 
   constructor(env: ControllerEnv, api: KubernetesApi, input: PassInput, signal: AbortSignal) {
@@ -45,14 +45,14 @@ export class ReadinessGates {
     return this.#queue.length;
   }
 
-  /** Call when the cluster has been read completely: a Service that is missing would hold no pod. */
+  /** Call when the cluster has been read completely. With a Service missing, gates would open too early. */
   start(): void {
     const { pods } = this.#input.cluster;
     pods.subscribe((_, after) => this.#judge([after]));
     this.#judge(pods.pods.values());
   }
 
-  /** Judges the pods again that these groups hold. */
+  /** Checks the gates again that wait for these groups. */
   review(groups: readonly string[]): void {
     const uids = new Set(groups.flatMap((group) => [...(this.#held.get(group) ?? [])]));
     for (const group of groups) this.#held.delete(group);

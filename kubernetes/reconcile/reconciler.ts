@@ -1,12 +1,11 @@
 /**
- * The work of the active replica. A change in the cluster marks its group of Services, and the next pass takes all
- * marked groups: a single change is sent at once, and a burst in few requests. The site is listed again from time to
- * time, which undoes changes by others, and repeats what was refused.
+ * The work of the active replica. It reconciles *groups*: one Service, or the Services of a namespace with one sharing
+ * key. A change in the cluster marks its group, and the next pass handles all marked groups, so a burst needs few
+ * requests. The site is listed periodically, to undo changes by others and to retry what was refused.
  *
- * (R1) No pass runs before the cluster and the site have been read completely. A part of either would look like a
- *      deletion.
- * (R2) After a failed pass the site is read again, because a write may have been made without an answer.
- * (R3) Every pass takes all groups with an address in their status that has no Vip, so that no other group gets it.
+ * (R1) No pass runs before the cluster and the site have been read completely. Unread objects would look deleted.
+ * (R2) After a failed pass the site is read again, because a write may have succeeded without a reply.
+ * (R3) Every pass includes all groups whose status has an address without a Vip, so that no other group gets it.
  */
 import type { ObjectClient } from "../../lib/client/index.js";
 import { isEqual } from "../../lib/core/equal.js";
@@ -47,7 +46,7 @@ export interface ReconcilerOptions extends EgressSettings {
   readonly nodeHealthPort: number | null;
   readonly useExcludedNodes: boolean;
   readonly findPods: boolean;
-  /** True: `namespace` has the pods of the chart. */
+  /** True if the controller runs in the Helm chart, whose pods are in `namespace`. */
   readonly inChart: boolean;
 }
 
@@ -63,9 +62,9 @@ export interface ReconcilerStatus {
   readonly problem: string | null;
 }
 
-/** Groups in one pass. It bounds the memory of a pass, and the first Services of a burst need not wait for the last. */
+/** Maximum number of marked groups per pass. It bounds memory, and the delay of the first Services of a burst. */
 const PASS_GROUPS_MAX = 500;
-/** Time in ms between two listings of the site. After a new refusal it is the shortest, and then doubles. */
+/** Time in ms between two listings of the site. A new refusal resets it to `minMs`, and it then doubles. */
 const RESYNC = { minMs: 1_000, maxMs: 30_000 };
 
 const PODS_UNKNOWN: Problem = {
@@ -111,7 +110,7 @@ export class Reconciler {
       isDefaultClass,
       usesExcludedNodes: options.useExcludedNodes,
       findsPods: options.findPods,
-      // The message of a refusal may differ each time, so writing it must not cause the next attempt.
+      // A refusal's message may differ each time, so the controller's own status write must not trigger a retry.
       changed: (group, cause) => this.#mark(cause === "status" && this.#unsettled.has(group) ? [] : [group]),
     });
     const namespace = new Namespace(api, options.namespace);
@@ -239,7 +238,7 @@ export class Reconciler {
     const lacksVip = (group: string): boolean => addressesOf(group).some((ip) => site.vipAt(ip) === undefined);
     const reclaiming = [...this.#marked, ...this.#unsettled].filter(lacksVip); // (R3)
     const next = [...this.#marked].slice(0, PASS_GROUPS_MAX);
-    // Others may share the Vip of a deleted Service, whose sharing key is unknown by now. They need one pass.
+    // A deleted Service's sharing key is unknown, so the groups that share its Vip are found by address and included.
     const isDeleted = (group: string): boolean => group !== EGRESS_GROUP && cluster.servicesOf(group).length === 0;
     const orphans = next.filter(isDeleted).flatMap((group) => site.vipsOf(group));
     const left = new Set<string>(orphans.map(({ address }) => address));
@@ -258,7 +257,7 @@ export class Reconciler {
     for (const [group, { reports, isSettled }] of result.groups) {
       for (const [service, report] of reports) this.#write(service, report);
       this.#settle(group, isSettled);
-      // A Service may wait for the address of one that has gone.
+      // Retry soon: a refused Service may be waiting for the address that this group has released.
       const hasGone = reports.length === 0 || reports.some(([, { condition }]) => condition === null);
       if (this.#unsettled.size > 0 && hasGone) this.#resyncMs = RESYNC.minMs;
     }
@@ -271,7 +270,7 @@ export class Reconciler {
     this.#passes++;
   }
 
-  /** Adds to the condition what is wrong with the chart. A refused range concerns only Services that are not ready. */
+  /** Writes a status with the chart's problems. Refused chart addresses are added only if the condition is False. */
   #write(service: Service, { condition, ...report }: Report): void {
     const { pods, addresses } = this.#installation;
     const ofAddresses = condition?.status === "False" && addresses !== null ? [addresses] : [];
@@ -285,7 +284,7 @@ export class Reconciler {
     else this.#unsettled.add(group);
   }
 
-  /** A new Service is told why it gets no address. The others keep their status, because their traffic goes on. */
+  /** Reports a failed pass in the status of new Services. Existing ones keep theirs, because their traffic goes on. */
   #failed(error: string, failures: number): void {
     const { cluster } = this.#input;
     this.#failedPasses++;
@@ -314,7 +313,7 @@ export class Reconciler {
       await this.#input.pools.refresh().catch(() => undefined);
       const changed = await this.#input.site.refresh().catch(() => []);
       this.#mark([...changed, ...this.#unsettled]);
-      this.#wake?.(); // even an empty pass prunes, and reports it if the Managers are away
+      this.#wake?.(); // even an empty pass deletes unused objects, and detects unreachable Managers
     }
   }
 }

@@ -12,7 +12,7 @@ import type { PassInput, Plan } from "./plan.js";
 
 export interface GroupResult {
   readonly reports: readonly (readonly [Service, Report])[];
-  /** False if something waits for a change in the site, which no watch reports. */
+  /** False if the group must be retried: it waits for a change in the site that no watch reports. */
   readonly isSettled: boolean;
 }
 
@@ -61,12 +61,12 @@ function ofServed(pass: Pass, service: Service, choice: Choice, frontends: reado
     const names = outcomes[at]?.address === null ? undefined : served.get(service.key);
     return names === undefined ? [] : { family, faults: names.map((name) => pools.faultsIn(name)) };
   });
-  // The first status of a pool causes another pass.
+  // The report can wait for a pool's first status, whose arrival triggers another pass.
   const lacksStatus = backends.some(({ faults }) => faults.includes(null));
   const ofBackends = backends.map(({ family, faults }) =>
     backendProblem(cluster, service, { family, kind: choice.kind, faults: faults.flatMap((each) => each ?? []) }),
   );
-  // The releases that gave short names ignored other balancers' annotations, and their Services stay ready.
+  // A short name shows a Vip from release 0.4.0 or older, which ignored other balancers' annotations. It stays ready.
   const isOld = outcomes.some(({ address }) => isShortName(site.vipAt(address ?? "")?.name ?? ""));
   const judged = isOld ? { ...service, staleRequest: null } : service;
   const status = reportOf(judged, choice, outcomes, [egressProblemOf(service.key), ...ofBackends]);

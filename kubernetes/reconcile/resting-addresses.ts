@@ -1,6 +1,6 @@
 /**
- * Addresses that Services have given up, with their namespaces (P5 in `translate/placement`). A copy in a ConfigMap
- * passes them to the next active replica. Without the right to it, they last as long as this one.
+ * Addresses that Services have released, with their namespaces (P5 in `translate/placement`). A ConfigMap passes them
+ * to the next active replica. Without permission for that ConfigMap, they are kept only in memory.
  */
 import { z } from "zod";
 import { FORBIDDEN, hasStatus } from "../api/api.js";
@@ -21,7 +21,7 @@ function nullIfForbidden(caught: unknown): null {
 export class RestingAddresses {
   readonly #env: ControllerEnv;
   readonly #namespace: Namespace;
-  /** Key in the ConfigMap. Controllers of several classes may have one namespace. */
+  /** Key in the ConfigMap. Controllers of several classes may share a namespace. */
   readonly #key: string;
   readonly #signal: AbortSignal;
   readonly #queue: WriteQueue;
@@ -47,7 +47,7 @@ export class RestingAddresses {
     }
   }
 
-  /** The oldest comes first. They may still rest. */
+  /** Returns the addresses that the namespace has released, the oldest first. They may still be in quarantine. */
   releasedBy(namespace: string): readonly string[] {
     return [...this.#namespaces].flatMap(([address, former]) => (former === namespace ? address : []));
   }

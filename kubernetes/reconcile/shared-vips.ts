@@ -1,6 +1,6 @@
 /**
- * Decides who keeps a Vip when several sets of sharers have its address in their status. The Vip has the label of one
- * group, which may have left, and a status alone is no claim: it may be a copy.
+ * Decides which frontend keeps a Vip when Services of several frontends have its address in their status. Neither
+ * source is enough alone: the group in the Vip's label may have left, and a status may have been copied.
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { groupBy } from "../../lib/core/group-by.js";
@@ -13,7 +13,9 @@ import type { SiteView, StoredVip } from "./site-view.js";
 export interface SharedVip {
   readonly vip: StoredVip;
   readonly recipient: Sharers;
-  /** Services that have shared the Vip, and lack the recipient's key. They ask for another address, and have none yet. */
+  /**
+   * Services that shared the Vip, but lack the recipient's sharing key. They need another address, and have none yet.
+   */
   readonly leavers: readonly Service[];
 }
 
@@ -40,7 +42,7 @@ export function sharedVipsOf(planning: Planning, joined: readonly Sharers[], fam
     const hasKey = ({ service }: Claimant): boolean => sharingIdOf(owner, service) === vip.sharingId;
     const rankOf = (one: Claimant): string =>
       `${Number(one.sharers !== holder)} ${Number(!hasKey(one))} ${one.service.createdAt} ${one.service.key}`;
-    // Each port of the Vip counts for one Service.
+    // Each port of the Vip is credited to the first Service that lists it. Only Services with a port count as served.
     const ports = new Set(vip.ports);
     const served = all
       .sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1))
@@ -53,7 +55,7 @@ export function sharedVipsOf(planning: Planning, joined: readonly Sharers[], fam
       const request = requestOf(service, family);
       return "reason" in request || fulfils(vip, request, planning);
     };
-    // The status of a Service is written after its Vip.
+    // A status is written after the Vip, so the labelled group may own the Vip without showing its address yet.
     const isNew = holder.services.length > 0 && hasNoOther(holder) && served[0]?.sharers !== holder;
     const heir = holder.address === vip.address || isNew ? null : (wanting[0] ?? others.find(isContent) ?? others[0]);
     const recipient = (wanting.find(hasKey) ?? heir)?.sharers ?? holder;

@@ -1,6 +1,6 @@
 /**
- * The owner's pools with short names (`translate/owner`), and the names for which they stand. None is forgotten, so
- * that a pool has one name for as long as this replica is active.
+ * Maps the owner's pools with short names (`translate/owner`) to their full names. Entries are never deleted, so a pool
+ * keeps its name for as long as this replica is active.
  */
 import type { ApiObject } from "../../lib/client/index.js";
 import { FULL_NAME_LABEL, NAMESPACE_LABEL } from "../translate/owner.js";
@@ -8,14 +8,14 @@ import { FULL_NAME_LABEL, NAMESPACE_LABEL } from "../translate/owner.js";
 export class ShortPools {
   readonly #pools = new Map<string, { readonly namespace: string | undefined; fullName: string | undefined }>();
 
-  /** Takes a pool of a listing of the site. */
+  /** Call with each pool of a listing of the site. */
   note({ metadata }: ApiObject): void {
     const name = metadata?.name ?? "";
     const { [NAMESPACE_LABEL]: namespace, [FULL_NAME_LABEL]: fullName } = metadata?.labels ?? {};
     if (/-[0-9a-f]{12}$/.test(name) && !this.#pools.has(name)) this.#pools.set(name, { namespace, fullName });
   }
 
-  /** See `ShortNames.keepsPool`. A pool as a release has left it goes to the first of its namespace that asks. */
+  /** See `ShortNames.keepsPool`. A pool without a full name goes to the first claim from its namespace. */
   claim(short: string, name: string, namespace: string | undefined): boolean {
     const pool = this.#pools.get(short);
     if (pool === undefined || pool.namespace !== namespace) return false;

@@ -1,12 +1,12 @@
 /**
- * The controller's objects in the site: a copy of what matters about them, and all writes.
+ * The controller's objects in the site: a cache of their relevant fields, and all writes to them.
  *
- * (S1) An object without the owner's labels is never changed or deleted. Each write names the generation at which the
- *      object had them.
+ * (S1) An object without the owner's labels is never changed or deleted. Each write is conditional on the generation
+ *      at which the labels were seen.
  * (S2) An object is sent only if it differs from what was last sent, or if somebody else has changed it since.
  * (S3) A pool or security group is deleted when no Vip of the owner names it.
- * (S4) If the Managers give a Vip the address of another one in the copy, they have lost that one, as in a rebuilt
- *      site. The new Vip is deleted, and the pass fails, so that the next one gives all Services their addresses back.
+ * (S4) If the Managers give a Vip the address of another cached Vip, they have lost that Vip, as in a rebuilt site. The
+ *      new Vip is deleted, and the pass fails, so that the next pass gives all Services their addresses back.
  */
 import {
   type ApiObject,
@@ -36,7 +36,7 @@ interface Stored {
   readonly name: string;
   readonly generation: number;
   readonly isOwned: boolean;
-  /** The object as it was last sent; null: not by this process, or not in this generation. */
+  /** JSON of the object as last sent. Null: this process has not sent it, or it has changed since. */
   readonly sent: string | null;
   /** Null for other kinds, and for Vips of others. */
   readonly vip: StoredVip | null;
@@ -44,21 +44,21 @@ interface Stored {
 
 export interface StoredVip extends Place {
   readonly group: string;
-  /** Null for that of an EgressAddress. */
+  /** Null for the Vip of an EgressAddress. */
   readonly namespace: string | null;
   /** See `SHARING_LABEL`. */
   readonly sharingId: string | null;
-  /** As in "TCP 80". */
+  /** Ports of its rules, such as "TCP 80". */
   readonly ports: readonly string[];
   /** True if all live MUXes use it. */
   readonly isInForce: boolean;
-  /** Null: its network is in order, as far as is known. */
+  /** Reason why clients cannot reach it, such as a missing BGP session; null: none is known. */
   readonly networkProblem: Problem | null;
   /** Keys of the pools and security groups that it names. */
   readonly uses: readonly string[];
 }
 
-/** A quarter of what the Managers take in one request, because they apply it in one turn. */
+/** A quarter of the Managers' limits for one request, because they apply it in one event-loop turn. */
 const REQUEST_OBJECTS_MAX = 250;
 const REQUEST_BYTES_MAX = 500_000;
 
@@ -66,7 +66,7 @@ const kindOf = ({ vip, backendPool }: ApiObject): Kind => (vip ? "Vip" : backend
 const keyOf = (kind: Kind, name: string): string => `${kind}/${name}`;
 const keyOfObject = (object: ApiObject): string => keyOf(kindOf(object), object.metadata?.name ?? "");
 
-/** Says what keeps clients from a Vip that the MUXes may have. */
+/** Returns the reason why clients cannot reach a Vip even if the MUXes have it, or null. */
 function networkProblemOf({ status }: EditableObject): Problem | null {
   for (const { reason, message } of status?.conditions ?? []) {
     if (["CannotAnnounce", "NoBgpSession", "NoReturnPath"].includes(reason)) return { reason, message };
@@ -78,7 +78,7 @@ function networkProblemOf({ status }: EditableObject): Problem | null {
   return null;
 }
 
-/** Parts that learn from the objects in the site. */
+/** Components that are notified of the objects in the site. */
 interface Listeners {
   readonly shortPools: ShortPools;
   readonly resting: RestingAddresses;
@@ -94,14 +94,14 @@ export class SiteView {
   readonly #stored = new Map<string, Stored>();
   readonly #vipsByGroup = new MultiIndex<StoredVip>();
   readonly #texts = new WeakMap<ApiObject, string>();
-  /** The listing under way, and the keys written since it began, about which it may be wrong. */
+  /** The running listing, and the keys written since it began, for which its result may be stale. */
   #listing: { readonly done: Promise<readonly string[]>; readonly written: Set<string> } | null = null;
   readonly #vipsByAddress = new MultiIndex<StoredVip>();
   #mayHaveUnused = false;
   /** Feature level of the site; 0: not read yet. */
   #level = 0;
 
-  /** Nothing is written after the signal. */
+  /** Nothing is written after `signal` aborts. */
   constructor(client: ObjectClient, owner: Owner, { shortPools, resting }: Listeners, log: Log, signal: AbortSignal) {
     this.#client = client;
     this.#owner = owner;
@@ -132,7 +132,7 @@ export class SiteView {
     return this.#level >= LEVEL_OF.stickyClients;
   }
 
-  /** Calls `changed` when a Vip has gone, or its network has another problem than here. Ends with the signal. */
+  /** Calls `changed` when a Vip is deleted, or its network problem differs from the cache. Ends with the signal. */
   async watchNetworks(changed: () => void): Promise<void> {
     const request = {
       kind: "Vip",
@@ -186,7 +186,7 @@ export class SiteView {
     return this.#delete(names.flatMap((name) => this.#stored.get(keyOf("Vip", name)) ?? []));
   }
 
-  /** (S3) O(all objects), after a Vip has let go of one. */
+  /** (S3) O(all objects), but only after a listing, or after a Vip has stopped using an object. */
   async deleteUnused(): Promise<void> {
     if (!this.#mayHaveUnused) return;
     this.#mayHaveUnused = false;
@@ -254,7 +254,7 @@ export class SiteView {
     for (const sent of objects) {
       const key = keyOfObject(sent);
       const { name = "", generation = 0, change = "" } = outcomeOf.get(key) ?? {};
-      // From now on the translation names the address that the Managers have chosen.
+      // Cache the Vip with the address that the Managers chose: later passes name it, and must compare as equal.
       const object = sent.vip ? { ...sent, vip: { ...sent.vip, address: addressOf.get(name) ?? "" } } : sent;
       const isInForce = inForce && (areNewAnnounced || change !== "created");
       const state = { isInForce, networkProblem: this.#stored.get(key)?.vip?.networkProblem ?? null };
@@ -267,7 +267,7 @@ export class SiteView {
     throw new Error("the site has lost Vips of this cluster");
   }
 
-  /** The answer to a write has no conditions, so one Vip of each family is read. False: all wait for a listing. */
+  /** A write returns no conditions, so this reads one new Vip per family. If false, all wait for the next listing. */
   async #areAnnounced(vips: readonly { readonly name: string; readonly address: string }[]): Promise<boolean> {
     const names = new Map(vips.map(({ name, address }) => [address.includes(":"), name])).values();
     const { tenant } = this.#owner;
@@ -350,7 +350,7 @@ export class SiteView {
     };
   }
 
-  /** The pool of all nodes is a part of thousands of attempts, so each text is made once. */
+  /** Returns the object as JSON. It is cached, because the pool of all nodes is in thousands of attempts. */
   #textOf(object: ApiObject): string {
     const text = this.#texts.get(object) ?? JSON.stringify(object);
     this.#texts.set(object, text);

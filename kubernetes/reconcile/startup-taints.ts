@@ -1,6 +1,6 @@
 /**
- * Removes the startup taint of a node when its agent is ready. Until then the node holds no connections, so a pod there
- * would leave with the node's address instead of its egress address.
+ * Removes the startup taint of a node when its agent is ready. Until then nothing holds back the outbound connections
+ * of its pods, so they would use the node's address instead of their egress address.
  */
 import type { KubernetesApi } from "../api/api.js";
 import { Reflector, type Resource, runAll } from "../api/reflector.js";
@@ -51,7 +51,7 @@ export function removeStartupTaints(
   const review = (name: string | undefined): void => {
     const node = name === undefined ? undefined : nodes.items.get(name);
     if (node === undefined) return;
-    // An older pod is that of a former node with this name.
+    // An agent pod that is older than the node belongs to a former node with the same name.
     const hasAgent = [...agents.items.values()].some(
       (agent) => agent.node === name && agent.createdAt >= node.createdAt,
     );

@@ -1,4 +1,4 @@
-/** Writes the status of Services, and Events for notices and changed conditions. Events wait until no status does. */
+/** Writes the status of Services, and Events for notices and changed conditions. Statuses are sent before Events. */
 import { isEqual } from "../../lib/core/equal.js";
 import { groupBy } from "../../lib/core/group-by.js";
 import type { KubernetesApi } from "../api/api.js";
@@ -13,9 +13,9 @@ export class StatusWriter {
   readonly #api: KubernetesApi;
   readonly #conditionType: string;
   readonly #queue: WriteQueue;
-  /** Last report about each version of a Service. Sent twice, it would conflict with itself. */
+  /** Last report for each version of a Service. A second patch of the same version would fail with a conflict. */
   readonly #reports = new WeakMap<Service, Report>();
-  /** The notices that each Service has got, by its key. One that goes away and returns is told again. */
+  /** Notices already posted, by the Service's key. A notice that disappears and returns is posted again. */
   readonly #told = new Map<string, { readonly uid: string; readonly messages: readonly string[] }>();
 
   constructor(env: ControllerEnv, api: KubernetesApi, conditionType: string, signal: AbortSignal) {
@@ -30,8 +30,8 @@ export class StatusWriter {
   }
 
   /**
-   * `report` is about this version of the Service. The server refuses it if there is a newer one, which then causes
-   * another pass.
+   * `report` refers to this version of the Service. If a newer version exists, the API server refuses the patch, and
+   * the newer version triggers another pass.
    */
   write(service: Service, report: Report): void {
     if (isEqual(this.#reports.get(service), report)) return;

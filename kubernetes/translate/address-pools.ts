@@ -7,14 +7,14 @@ export interface AddressPool {
   readonly name: string;
   readonly ranges: readonly AddressRange[];
   readonly isAutomatic: boolean;
-  /** Empty: all. */
+  /** Namespaces that may use the pool; empty: all. */
   readonly namespaces: readonly string[];
   readonly isSharedAcrossNamespaces: boolean;
 }
 
 export interface AddressPools {
   readonly all: readonly AddressPool[];
-  /** False if there may be others: Managers of release 0.3.0 show none to the operator of a tenant. */
+  /** False if `all` may lack pools: Managers of release 0.3.0 list none for the operator of a tenant. */
   readonly isComplete: boolean;
 }
 
@@ -38,7 +38,7 @@ export function poolOf({ all }: AddressPools, text: string): AddressPool | undef
 export const admits = ({ namespaces }: AddressPool, namespace: string | null): boolean =>
   namespaces.length === 0 || namespaces.some((one) => one === namespace);
 
-/** Names of the pools to ask for any address, those that list the namespace first. "" lets the Managers choose. */
+/** Pools to try if a Service names none, first those that list its namespace. "" lets the Managers choose. */
 export function automaticPools(
   pools: AddressPools,
   namespace: string | null,

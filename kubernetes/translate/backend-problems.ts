@@ -1,4 +1,4 @@
-/** [pure] Says why calls of a Service whose address is in force fail behind the MUXes. */
+/** [pure] Finds out why connections to a Service fail at its backends, although the MUXes serve its address. */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { listed } from "../../lib/core/listed.js";
 import type { BackendKind, Cluster } from "./backends.js";
@@ -7,7 +7,7 @@ import { dipOf } from "./node-backends.js";
 import type { Problem } from "./placement.js";
 import { type Endpoint, EXCLUDED, type Service } from "./resources.js";
 
-/** A primary member that cannot answer. */
+/** A pool member that cannot serve connections, and why. Members with the role backup are not reported. */
 export interface MemberFault {
   readonly dip: string;
   readonly kind: "no-host" | "silent" | "pending" | "failing";
@@ -61,7 +61,7 @@ const LACKS: Readonly<Record<Exclude<MemberFault["kind"], "pending">, string>> =
 
 function nodesProblem(cluster: Cluster, service: Service, ready: readonly Endpoint[], served: Served): Problem | null {
   const { isLocal } = service;
-  if (isLocal && ready.length === 0) return null; // its endpoints are the problem
+  if (isLocal && ready.length === 0) return null; // `endpointsProblem` reports this case
   const faults = new Map(served.faults.map(({ dip, kind }) => [dip, kind]));
   const lacks = new Set<string>();
   let isPending = false;

@@ -10,7 +10,7 @@ export type BackendKind = (typeof BACKEND_KINDS)[number];
 export interface Cluster {
   readonly nodes: ReadonlyMap<string, Node>;
   endpointsOf(service: Service, family: AddressFamily): readonly Endpoint[];
-  /** False: neither the controller nor the agents know the pods. */
+  /** False: pod discovery is off in the controller and in the agents, so pods cannot be DIPs. */
   readonly findsPods: boolean;
   pod(uid: string): Pod | null;
   /** True for the DIP of a node. */
@@ -19,12 +19,12 @@ export interface Cluster {
 
 export interface Choice {
   readonly kind: BackendKind;
-  /** Reason why nodes serve a Service that wants its pods. */
+  /** Reason why the nodes are the DIPs of a Service that asks for its pods; null in all other cases. */
   readonly because: string | null;
   readonly problem: Problem | null;
 }
 
-/** `usual` is for Services without the annotation. O(the Service's endpoints). */
+/** `usual` applies to Services without the annotation `ananta/backends`. O(the Service's endpoints). */
 export function chooseBackends(cluster: Cluster, service: Service, usual: BackendKind): Choice {
   const wanted = BACKEND_KINDS.find((kind) => kind === (service.backends ?? usual));
   const message = `${ANNOTATIONS.backends} is nodes or pods, not "${service.backends ?? ""}"`;
@@ -36,7 +36,7 @@ export function chooseBackends(cluster: Cluster, service: Service, usual: Backen
 
 function obstacleOf(cluster: Cluster, service: Service): string | null {
   if (!cluster.findsPods) return "the chart's value findPods is off";
-  // Calls of pods would pass the MUXes, and a pod's answer to another pod need not pass an uplink.
+  // With Proxy, pods connect through the MUXes. A reply from pod to pod may miss the uplink, and stay untranslated.
   if (service.ipMode === "Proxy") return "its ipMode is Proxy";
   const isDip = ({ pod, address }: Endpoint): boolean => pod !== null || cluster.isNodeAddress(address);
   const areDips = service.families.every((family) => cluster.endpointsOf(service, family).every(isDip));

@@ -1,4 +1,4 @@
-/** [pure] Annotations that say how a Service's TCP connections find their member. A wrong one counts as absent. */
+/** [pure] Annotations that control how a Service's TCP connections are balanced. An invalid one counts as absent. */
 import { given } from "../../lib/core/present.js";
 import { CONNECTIONS_MAX, SLOW_START_SECONDS_MAX } from "../../lib/objects/backend-pool.js";
 import type { Problem } from "./placement.js";
@@ -34,7 +34,7 @@ export function readBalancing({ balancing }: Service): Balancing {
   return { fields, problem: problems[0] ?? null };
 }
 
-/** True if the Service cannot share a pool with others. */
+/** True if the Service has balancing settings, and so cannot share a pool with other Services. */
 export const hasOwnBalancing = (service: Service): boolean => Object.keys(readBalancing(service).fields).length > 0;
 
 export function withBalancing(spec: PoolSpec, service: Service): PoolSpec {

@@ -1,9 +1,9 @@
 /**
- * [pure] Translates the Services that have one address into Ananta's objects. Such a *frontend* is one Vip, the pools
- * of its rules, and a security group if there are source ranges. A dual-stack Service is in two frontends.
+ * [pure] Translates a *frontend*, one address with the groups (`owner.ts`) that share it, into a Vip, the pools of its
+ * rules, and a security group if there are source ranges. A dual-stack Service is in two frontends.
  *
- * If two Services cannot share, the one that has the address and the port wins, and otherwise the older one. The
- * other one is left out as a whole.
+ * If two Services conflict, the one that already has the address and the port wins, and otherwise the older one. The
+ * Vip gets none of the loser's ports.
  */
 import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
@@ -36,7 +36,7 @@ export interface Backend {
 /** Decides which backends are the DIPs of a Service. */
 export type Backends = (service: Service, family: AddressFamily) => (port: ServicePort) => Backend;
 
-/** Backends that leave with the address of a frontend. */
+/** Backends whose outbound connections use the address of a frontend as their source (SNAT). */
 export interface Outbound {
   /** BackendPools. */
   readonly pools: readonly ApiObject[];
@@ -46,27 +46,27 @@ export interface Outbound {
 export interface FrontendInput extends Omit<Addresses, "nameFor"> {
   readonly owner: Owner;
   readonly family: AddressFamily;
-  /** Services of this family that are to have one address. */
+  /** Services that are to share the address. */
   readonly services: readonly Service[];
-  /** Those of them that wait for another address. The Vip gets no name or label from them. */
+  /** The `services` that only stay until they get another address. They do not affect the Vip's name or labels. */
   readonly guests?: readonly Service[];
   readonly backends: Backends;
   /** True if the owner has a Vip of this name. */
   readonly hasVip: (name: string) => boolean;
   /** False for a site whose feature level lacks `closedPorts`. */
   readonly refusesPorts: boolean;
-  /** Gets the keys of the Services whose ports are in the Vip. Null: it is for inbound flows only. */
+  /** Returns the SNAT part of the Vip that serves the Services with these keys. Null: the Vip is inbound only. */
   readonly outboundOf: (keys: readonly string[], family: AddressFamily) => Outbound | null;
 }
 
-/** Objects to apply together. */
+/** The objects for one candidate address. They are applied together. */
 export interface Attempt extends Pick<Candidate, "rank" | "isFormer"> {
   readonly vipName: string;
   readonly objects: readonly ApiObject[];
 }
 
 export interface Frontend {
-  /** The first attempt that the Managers accept counts. Empty: there should be no Vip. */
+  /** Tried in order until the Managers accept one. Empty: there should be no Vip. */
   readonly attempts: readonly Attempt[];
   /** Keys of the Services whose ports are in the Vip, each with the names of its pools. */
   readonly served: ReadonlyMap<string, readonly string[]>;
@@ -92,7 +92,7 @@ export function translate(input: FrontendInput): Frontend {
   const addresses: Addresses = {
     ...input,
     nameFor: ({ address, addressPool }) => {
-      // The Vip that was named after this Service may have passed to others that shared it.
+      // A Vip with this name may still exist, kept by Services that once shared it with this one.
       let name = nameOf(owner, titleOf(first), family, address, addressPool);
       while (input.hasVip(name)) name = nameOf(owner, titleOf(first), name);
       return name;
@@ -106,7 +106,7 @@ export function translate(input: FrontendInput): Frontend {
     if (own.length === 0) continue;
     const [leader] = listeners;
     if (leader === undefined) {
-      // A new Service must not get another address for those that wait for theirs (P6).
+      // While a Service waits for the address in its status, a new one must not move the frontend (P6 in placement.ts).
       const isNew = formerAddress(service, family) === undefined && service.addresses.length === 0;
       const placement: Placement = isNew && waiting !== null ? waiting : place(service, family, addresses);
       const { candidates, problem } = placement;
@@ -186,7 +186,7 @@ function portConflict(own: readonly Listener[], taken: readonly Listener[]): Pro
   };
 }
 
-/** `any` is one of the Services, to whose group the objects then belong. */
+/** `any` is one of the frontend's Services. The objects are labelled with its namespace and group. */
 function objectsOf(input: FrontendInput, any: Service, listeners: readonly Listener[], vip: Place): ApiObject[] {
   const { owner, family } = input;
   const labels = { [NAMESPACE_LABEL]: any.namespace };

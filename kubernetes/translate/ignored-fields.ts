@@ -1,12 +1,12 @@
-/** [pure] Fields of a Service that Ananta does not follow. docs/reference/kubernetes.md lists all fields. */
+/** [pure] Fields of a Service that Ananta ignores. docs/reference/kubernetes.md lists all fields. */
 import { parseIpAddress } from "../../lib/core/address.js";
 import type { RawService } from "./raw-service.js";
 
-/** The content of an Event that is no change of the condition. */
+/** An Event about a Service, other than the Event for a change of its condition. */
 export interface Notice {
   readonly reason: "AddressChanged" | "FieldWithoutEffect" | "UnknownAnnotation";
   readonly message: string;
-  /** False for what most users need not change. */
+  /** False: the Event has the type Normal, because most users need not act on it. */
   readonly isWarning: boolean;
 }
 
@@ -19,7 +19,7 @@ export const withoutEffect = (field: string, why: string, isWarning = true): Not
   isWarning,
 });
 
-/** Fields that no site can follow. `addresses`: those that the Service requests. */
+/** Returns a notice for each field that is ignored at every feature level. The Service requests `addresses`. */
 export function ignoredFields({ metadata, spec }: RawService, addresses: readonly string[]): readonly Notice[] {
   const { annotations = {} } = metadata;
   const { trafficDistribution, externalIPs = [], loadBalancerIP, ports = [] } = spec;

@@ -1,9 +1,9 @@
 /**
- * [pure] Nodes as DIPs. The MUXes choose a node, and its kube-proxy chooses the pod, so named target ports and the pod
- * network are kube-proxy's matter. With affinity, the MUXes keep a client at its node, and kube-proxy at its pod.
+ * [pure] Nodes as DIPs. The MUXes choose a node, and its kube-proxy chooses the pod, so kube-proxy handles named target
+ * ports and the pod network. With affinity, the MUXes keep a client at its node, and kube-proxy at its pod.
  *
- *     policy Cluster   all Services share one pool of all nodes. The probe asks kube-proxy for its own health
- *     policy Local     a pool for each Service, of the nodes with its endpoints. The probe uses `healthCheckNodePort`
+ *     policy Cluster   all Services share one pool of all nodes. The health check asks kube-proxy's /healthz
+ *     policy Local     each Service has a pool of the nodes with its endpoints, checked at `healthCheckNodePort`
  *
  * A Service with affinity or with annotations about balancing has its own pool with both policies.
  *
@@ -23,7 +23,7 @@ const WEIGHT_MAX = 1_000;
 export const dipOf = (node: Node | undefined, family: AddressFamily): string | undefined =>
   node?.isExcluded === false ? node.addresses[family] : undefined;
 
-/** `nodeHealthPort` is the port of kube-proxy's /healthz; null: no probe. The result is valid until a node changes. */
+/** `nodeHealthPort`: port of kube-proxy's /healthz; null: no health check. The result is valid until a node changes. */
 export function nodeBackends(
   owner: Owner,
   cluster: Cluster,
@@ -59,9 +59,9 @@ export function nodeBackends(
 }
 
 /**
- * A node weighs as much as it has ready pods, so that each pod gets an equal share. With affinity all nodes weigh the
- * same, because a change of a weight moves the clients that no stick table has. A node whose pods all terminate is a
- * backup. It fails its probe, and gets connections when no member is up (`allDown: failOpen`).
+ * A node's weight is its number of ready pods, so that each pod gets an equal share. With affinity all weights are 1,
+ * because a change would move the clients that are in no stick table. A node with only terminating pods is a backup. It
+ * fails its health check, and gets connections only when no member is up (`allDown: failOpen`).
  */
 function localMembers(cluster: Cluster, service: Service, family: AddressFamily): readonly Member[] {
   const readyAt = new Map<string, Set<string>>();

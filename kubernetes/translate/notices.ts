@@ -1,4 +1,4 @@
-/** [pure] Events about a Service that are no change of its condition: what has no effect, and a new address. */
+/** [pure] Events about a Service besides changes of its condition: settings without effect, and a changed address. */
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
 import type { Choice } from "./backends.js";
 import { type Notice, withoutEffect } from "./ignored-fields.js";

@@ -1,12 +1,12 @@
 /**
- * [pure] The annotations with which a Service asks load balancers other than MetalLB for its address. Release 0.4.0 did
- * not read them, so they may be stale. They therefore never take a Service from the address in its status.
+ * [pure] Annotations with which a Service requests an address from load balancers other than MetalLB. Release 0.4.0
+ * ignored them, so they may be stale. They therefore never override the address in the Service's status.
  */
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
 import type { RawService } from "./raw-service.js";
 
 const KUBE_VIP = "kube-vip.io/loadbalancerIPs";
-/** Calico's is a list in JSON. The others have commas. */
+/** Annotations that request addresses. Calico's value is a JSON list; the others are separated by commas. */
 const ADDRESSES = [
   KUBE_VIP,
   "lbipam.cilium.io/ips",
@@ -17,19 +17,19 @@ const ADDRESSES = [
 ];
 const SHARING_KEYS = ["lbipam.cilium.io/sharing-key", "io.cilium/lb-ipam-sharing-key", "purelb.io/allow-shared-ip"];
 const PREFIXES = ["kube-vip.io/", "lbipam.cilium.io/", "purelb.io/", "loxilb.io/"];
-/** Those balancers write these themselves. */
+/** Annotations that kube-vip and PureLB write themselves, and that therefore cause no warning. */
 const WRITTEN = /^(kube-vip.io\/(vipHost|active-endpoint.*)|purelb.io\/(allocated-.*|announcing-.*))$/;
 
 export interface OtherRequest {
   /** The addresses that the Service requests in any way, as written. */
   readonly addresses: readonly string[];
-  /** An annotation that does not count, because of the status or, if `isOverruled`, of `spec.loadBalancerIP`. */
+  /** An annotation that is ignored: it contradicts the status or, if `isOverruled`, `spec.loadBalancerIP`. */
   readonly stale: { readonly annotation: string; readonly address: string; readonly isOverruled: boolean } | null;
-  /** It allows one address, and does not demand it. */
+  /** Services with the same key may share an address, but need not. */
   readonly sharingKey: string | null;
 }
 
-/** `annotated`: the addresses in Ananta's or MetalLB's annotation, which come first. */
+/** `annotated` has the addresses in Ananta's or MetalLB's annotation, which take precedence. */
 export function otherRequestOf({ metadata, spec, status }: RawService, annotated: readonly string[]): OtherRequest {
   const { annotations = {}, labels = {} } = metadata;
   const annotation = ADDRESSES.find((key) => annotations[key]) ?? "";
@@ -44,7 +44,7 @@ export function otherRequestOf({ metadata, spec, status }: RawService, annotated
   });
   const stale = address === undefined || annotated.length > 0 ? null : { annotation, address, isOverruled };
   const addresses = [annotated, stale === null ? written : []].find(({ length }) => length > 0) ?? inSpec;
-  // kube-vip has no key: Services that want one address share it. Its older releases only write `loadBalancerIP`.
+  // kube-vip has no sharing key: Services that request the same address share it. Old releases set `loadBalancerIP`.
   const isOfKubeVip = annotation === KUBE_VIP || labels["implementation"] === "kube-vip";
   const named = isOfKubeVip ? (written[0] ?? inSpec[0]) : undefined;
   const wanted = [...parsed(addresses), ...present];
@@ -56,7 +56,7 @@ export function otherRequestOf({ metadata, spec, status }: RawService, annotated
 const wordsIn = (text = ""): readonly string[] => text.split(/[\s,"[\]]+/).filter(Boolean);
 const parsed = (texts: readonly string[]) => texts.flatMap((text) => parseIpAddress(text) ?? []);
 
-/** True for an annotation of one of those balancers that Ananta does not follow. */
+/** True for an annotation of kube-vip, Cilium, PureLB or LoxiLB that Ananta does not support. */
 export const isIgnored = (key: string): boolean =>
   PREFIXES.some((prefix) => key.startsWith(prefix)) &&
   ![...ADDRESSES, ...SHARING_KEYS].includes(key) &&

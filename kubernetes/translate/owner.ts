@@ -3,8 +3,8 @@
  * Ananta's names have 63 characters and those of Kubernetes more. The hash covers the owner, so that clusters with
  * equal Services can share a tenant.
  *
- * Releases up to 0.4.0 used a *short name*, with 48 bits of the hash, which somebody can match on purpose. Nothing is
- * renamed, since that would move clients: a short name counts only together with the namespace of its stored object.
+ * Releases up to 0.4.0 used a *short name*, whose 48 bits of hash allow deliberate collisions. A rename would move
+ * clients, so such objects keep their names. A short name matches only within the namespace of its stored object.
  */
 import { createHash } from "node:crypto";
 import type { ApiObject } from "../../lib/client/index.js";
@@ -13,7 +13,7 @@ import type { Service } from "./resources.js";
 
 export interface Owner {
   readonly tenant: string;
-  /** Identity of the cluster: a label's value. */
+  /** Identity of the cluster. It must be valid as the value of a label. */
   readonly cluster: string;
   readonly loadBalancerClass: string;
   /** Absent: the site has no objects with short names. */
@@ -21,20 +21,20 @@ export interface Owner {
 }
 
 export interface ShortNames {
-  /** True if the site has a pool with the short name that stands for this name. */
+  /** True if the site has a pool named `short` that is to be used in place of the pool `name`. */
   keepsPool(short: string, name: string, namespace: string | undefined): boolean;
-  /** Returns the group of a Service with this namespace and short name of its group. */
+  /** Returns the full name of the group with this short name in this namespace. */
   groupOf(short: string, namespace: string | undefined): string | undefined;
 }
 
-/** Label of a Vip or a pool with its group: the Services that have one address. */
+/** Label that names an object's *group*: one Service, or the Services of a namespace with one sharing key. */
 const GROUP_ID_LABEL = "ananta/group-id";
-/** The same as a short name, by which a controller of an earlier release finds its objects. */
+/** Label with the group's short name, by which a controller of an earlier release finds its objects. */
 export const GROUP_LABEL = "ananta/group";
 export const NAMESPACE_LABEL = "ananta/namespace";
-/** Label of a Vip with a hash of its Services' sharing key. It tells which of them has changed its key. */
+/** Label of a Vip with a hash of its sharing key. It shows which Service has changed its key since. */
 export const SHARING_LABEL = "ananta/sharing-id";
-/** Label of a pool with a short name: the name for which it stands. */
+/** Label with the full name of a pool that is stored under its short name. */
 export const FULL_NAME_LABEL = "ananta/full-name";
 
 const NAME_MAX = 63;
@@ -89,7 +89,7 @@ export const metadataOf = (owner: Owner, name: string, labels: Labels = {}): Met
   labels: { ...ownerLabels(owner), ...labels },
 });
 
-/** Metadata of the pool that `nameOf` names for these parts. A pool with the short name stays in its place. */
+/** Metadata of the pool that `nameOf` names for `parts`. An existing pool with the short name is used instead. */
 export function poolMetadata(owner: Owner, labels: Labels, ...parts: readonly [string, ...string[]]): Metadata {
   const [name, short] = [nameOf(owner, ...parts), shortNameOf(owner, ...parts)];
   return owner.shortNames?.keepsPool(short, name, labels[NAMESPACE_LABEL]) === true

@@ -1,18 +1,18 @@
 /**
- * [pure] The address of a Service in one family. The result is a list of places to try, because only the Managers know
- * which addresses are free.
+ * [pure] Chooses the address of a Service in one family. The result is a list of candidates to try, because only the
+ * Managers know which addresses are free.
  *
  * (P1) A Service gets only addresses of an AddressPool. Otherwise everyone who may create a Service could make the
  *      MUXes announce any address.
  * (P2) A Service keeps its address until it has the next one. A request that is wrong or refused changes nothing.
  * (P3) A Service without a Vip first asks for the address in its status. It thus keeps it when the site is rebuilt, and
- *      when it comes from another load balancer. That comes before the requests of all others (`reconcile/allocation`).
- * (P4) A Service gets a new address only from a pool that admits its namespace. An EgressAddress is the
- *      administrator's, and may name any pool.
- * (P5) If no address is free, a Service gets one that rests after a Service of its own namespace.
+ *      when it comes from another load balancer. These requests are sent first (`reconcile/allocation`).
+ * (P4) A Service gets a new address only from a pool that admits its namespace. Only administrators create
+ *      EgressAddresses, so these may name any pool.
+ * (P5) If no address is free, a Service gets one that its own namespace has released and that is still in quarantine.
  * (P6) A Service gets another address than that in its status only if it asks for one. While its address cannot be
- *      served, it is not ready, and the address stays in its status, without ports. A Service that drops or changes
- *      the key by which it shares an address asks for another one (`reconcile/shared-vips`).
+ *      served, it is not ready, and the address stays in its status, without ports. Removing or changing the sharing
+ *      key of a shared address is a request for another address (`reconcile/shared-vips`).
  */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
 import { type AddressPools, admits, automaticPools, poolOf } from "./address-pools.js";
@@ -34,13 +34,13 @@ export interface Requester extends Pick<Service, "addresses" | "addressPool" | "
 
 const fieldsOf = ({ fields = ANNOTATIONS }: Requester) => fields;
 
-/** An address and an AddressPool; "": any. */
+/** A requested address and AddressPool. In either field, "" means any. */
 export interface Request {
   readonly address: string;
   readonly addressPool: string;
 }
 
-/** A Vip by its name, and the address that it has or asks for. */
+/** The name of a Vip, with the address and AddressPool that it has or requests. */
 export interface Place extends Request {
   readonly name: string;
 }
@@ -49,28 +49,28 @@ export interface Addresses {
   /** Vips that the Service's group has in this family. There are two while one replaces the other. */
   readonly stored: readonly Place[];
   readonly pools: AddressPools;
-  /** Addresses that Services of the namespace have given up, the oldest first. */
+  /** Addresses that Services of the namespace have released, the oldest first. */
   releasedBy(namespace: string): readonly string[];
   /** Name for a new Vip. It depends on the request, because the address of a Vip cannot change. */
   nameFor(request: Request): string;
 }
 
-/** A place to try. */
+/** A Vip to request from the Managers. */
 export interface Candidate extends Place {
-  /** A "spare" fulfils the request, but its refusal is not worth telling (P5). A "fallback" does not fulfil it (P2). */
+  /** "spare": fulfils the request, but its refusal is not reported (P5). "fallback": the present address (P2). */
   readonly rank: "wanted" | "spare" | "fallback";
-  /** True for the address in the status, while it has no Vip (P3), unless it was another Service's. */
+  /** True if this restores the Vip of the address in the status (P3). False if another Service has had that address. */
   readonly isFormer: boolean;
 }
 
 export interface Placement {
   /** The best one first. */
   readonly candidates: readonly Candidate[];
-  /** Reason why none of them fulfils the request. */
+  /** Reason why no candidate fulfils the request. */
   readonly problem: Problem | null;
 }
 
-/** Maximum number of resting addresses to try in one pass. Each costs a request. */
+/** Maximum number of quarantined addresses to try in one pass (P5). Each costs a request. */
 const SPARES_MAX = 4;
 
 export function requestOf(service: Requester, family: AddressFamily): Request | Problem {
@@ -102,7 +102,7 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
   const fallbacks = own.slice(0, 1).map((vip) => ranked(vip, "fallback"));
   if ("reason" in request) return { candidates: fallbacks, problem: request };
   const kept = own.find((vip) => fulfils(vip, request, addresses));
-  // A pool cannot be deleted while a Vip names it, so the Vip names none that the Service does not.
+  // An AddressPool cannot be deleted while a Vip names it, so the Vip names one only if the Service does.
   if (kept !== undefined)
     return {
       candidates: [ranked({ ...kept, addressPool: request.addressPool && kept.addressPool }, "wanted")],
@@ -117,7 +117,7 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
     : { candidates: [...fresh, ...fallbacks], problem: null };
 }
 
-/** Completes the reason why the address in the status has no Vip (P6). */
+/** Adds the address and a remedy to the reason why the address in the status has no Vip (P6). */
 export function notServed(service: Requester, address: string, { reason, message }: Problem): Problem {
   const others =
     service.addresses.length > 0
@@ -126,18 +126,18 @@ export function notServed(service: Requester, address: string, { reason, message
   return { reason, message: `${message.includes(address) ? "" : `${address}: `}${message}${others}` };
 }
 
-/** The address of this family in the status. */
+/** Returns the address of this family that the status has now. */
 export const formerAddress = ({ ingress }: Pick<Requester, "ingress">, family: AddressFamily): string | undefined =>
   ingress.flatMap(({ ip = "" }) => parseIpAddress(ip) ?? []).find((ip) => familyOf(ip) === family);
 
 const entryOf = ({ ingress }: Requester, family: AddressFamily) =>
   ingress.find(({ ip }) => ip?.includes(":") === (family === "ipv6"));
 
-/** The ports that the status calls served, as in "TCP 80". */
+/** Returns the ports that the status lists as served, such as "TCP 80". */
 export const servedPorts = (service: Requester, family: AddressFamily): readonly string[] =>
   (entryOf(service, family)?.ports ?? []).map(({ protocol, port }) => `${protocol} ${port}`);
 
-/** True if the status says that its address is another Service's. */
+/** True if the status marks its address as another Service's: it has ipMode Proxy and no ports. */
 export const isTakenIn = (service: Requester, family: AddressFamily): boolean =>
   entryOf(service, family)?.ipMode === "Proxy" && servedPorts(service, family).length === 0;
 

@@ -1,13 +1,13 @@
 /**
- * [pure] Pods as DIPs. The MUXes choose the pod, so the traffic policy and node ports do not matter. There is no probe:
- * the EndpointSlices say which pods are ready.
+ * [pure] Pods as DIPs. The MUXes choose the pod, so the traffic policy and node ports do not matter. There is no health
+ * check: the EndpointSlices say which pods are ready.
  *
  *     ready, or waits only for its readiness gate    primary
  *     terminating, but serving                       backup
  *     in the network of its node                     the node's own DIP
  *
- * A member has the identity of its pod, so a later pod with the same address gets none of its traffic. Ports whose
- * number is the same for all pods share a pool. For the others the members have the numbers.
+ * A member has the identity of its pod, so a later pod with the same address gets none of its traffic. Ports with a
+ * numeric target share a pool for each protocol. Any other port has its own pool, whose members carry the port numbers.
  */
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
@@ -18,7 +18,7 @@ import { groupLabels, type Owner, poolMetadata } from "./owner.js";
 import { type Member, plannedMembers, type PoolSpec, stickyFields } from "./pools.js";
 import type { Endpoint, Service, ServicePort } from "./resources.js";
 
-/** A UDP client may keep its port for ever. As with kube-proxy, it moves when its pod leaves the endpoints. */
+/** A UDP flow may never end, so the drain is short: as with kube-proxy, it moves when its pod leaves the endpoints. */
 const UDP_DRAIN_SECONDS = 1;
 
 export function podBackends(owner: Owner, cluster: Cluster, hasStickyClients: boolean): Backends {
@@ -57,7 +57,7 @@ export const podPoolName = (owner: Owner, service: Service, family: AddressFamil
 export function memberOf(cluster: Cluster, endpoint: Endpoint, { name, targetPort }: ServicePort): Member | null {
   const { address: dip, state } = endpoint;
   const pod = endpoint.pod === null ? null : cluster.pod(endpoint.pod);
-  // A pod is not ready before its gate is open, and the gate waits for this member.
+  // An unready pod becomes a member if only its readiness gate is closed: the gate waits for that membership.
   if (state === "unready" && pod?.gate?.isOtherwiseReady !== true) return null;
   const port = targetPort === null ? endpoint.ports[name] : 0;
   if (typeof port !== "number") return null;
@@ -70,7 +70,7 @@ export function memberOf(cluster: Cluster, endpoint: Endpoint, { name, targetPor
   };
 }
 
-/** An endpoint may be in two slices for a while, and a pod that terminates may have left its address to a new one. */
+/** Keeps one member per address. An endpoint may be in two slices, and a new pod may reuse a terminating one's IP. */
 function onePerDip(members: readonly Member[]): Member[] {
   const rankOf = ({ dip, role, identity, port }: Member): string => [dip, role ?? "", identity, port].join(" ");
   const ranked = members.map((member) => ({ member, rank: rankOf(member) })).sort((a, b) => (a.rank < b.rank ? -1 : 1));

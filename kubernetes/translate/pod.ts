@@ -7,9 +7,9 @@ export interface Pod {
   readonly namespace: string;
   readonly name: string;
   readonly uid: string;
-  /** Identity by which its node's agent knows it. That is the UID, except for a static pod. */
+  /** Identifies the pod to its node's agent. It equals `uid`, except for a static pod. */
   readonly identity: string;
-  /** Time in RFC 3339, which sorts as text. */
+  /** Creation time in RFC 3339, which sorts as text. */
   readonly createdAt: string;
   readonly isTerminating: boolean;
   readonly node: string | null;
@@ -22,7 +22,7 @@ export interface Pod {
 
 interface Gate {
   readonly isOpen: boolean;
-  /** True if the pod is ready, or waits only for load balancers of Ananta. */
+  /** True if the pod is ready, or waits only for Ananta's readiness gates. */
   readonly isOtherwiseReady: boolean;
 }
 
@@ -47,7 +47,7 @@ const MIRROR = "kubernetes.io/config.mirror";
 /** Type of the readiness gate's condition: "ananta/in-force" for the class "ananta". */
 export const gateType = (loadBalancerClass: string): string => loadBalancerClass.replace("/", ".") + GATE_NAME;
 
-/** Returns null for a pod that has ended, whose address may be another one's. `gate` is the type of the gate. */
+/** Returns null for a pod that has ended: its address may be reused. `gate` is the readiness gate's condition type. */
 export function readPod(raw: RawPod, gate: string): Pod | null {
   const { metadata, spec, status = {} } = raw;
   if (status.phase === "Succeeded" || status.phase === "Failed") return null;
@@ -55,7 +55,7 @@ export function readPod(raw: RawPod, gate: string): Pod | null {
   const addresses: Partial<Record<AddressFamily, string>> = {};
   for (const address of (status.podIPs ?? []).flatMap(({ ip }) => parseIpAddress(ip) ?? []))
     addresses[familyOf(address)] = address;
-  // Whoever may create pods can copy the annotation. The kubelet writes a status only to the mirror of its own pod.
+  // Anyone who creates pods can forge the annotation. The kubelet writes a status only to a genuine mirror pod.
   const mirrored = status.startTime === undefined ? undefined : annotations?.[MIRROR];
   return {
     namespace,
@@ -79,7 +79,7 @@ function gateOf({ metadata, spec, status }: RawPod, own: string): Gate | null {
   const holds = (type: string): boolean => conditionOf(type)?.status === "True";
   // The kubelet gives this reason when the containers are ready. `ContainersReady` would stay true on a lost node.
   const waitsForGates = conditionOf("Ready")?.reason === "ReadinessGatesNotReady";
-  // Controllers of two classes would otherwise wait for each other.
+  // Gates of other Ananta classes are ignored, or the controllers of two classes would wait for each other.
   const othersAreOpen = gates.every((type) => type.endsWith(GATE_NAME) || holds(type));
   return {
     isOpen: holds(own),

@@ -1,4 +1,4 @@
-/** [pure] A Service as the API server has it, as far as the controller reads it. */
+/** [pure] The fields of a Service that the controller reads, in the format of the API server. */
 import type { Labels } from "../../lib/objects/label-selector.js";
 import type { Resource } from "../api/reflector.js";
 

@@ -26,10 +26,10 @@ export const ANNOTATIONS = {
 
 const KNOWN: readonly string[] = Object.values(ANNOTATIONS);
 const METALLB_PREFIXES = ["metallb.io", "metallb.universe.tf"];
-/** MetalLB itself writes the last one. */
+/** MetalLB's annotations that cause no warning. MetalLB itself writes the last one. */
 const METALLB_NAMES = ["loadBalancerIPs", "address-pool", "allow-shared-ip", "ip-allocated-from-pool"];
 
-/** True also for a prefix such as "ananta.dev/", and for a known name behind a prefix such as "anatna/". */
+/** True for an annotation that is meant for a load balancer but has no effect, as under "ananta.dev/" or "anatna/". */
 function isUnknown(key: string): boolean {
   const [prefix = "", name = ""] = key.split("/");
   if (METALLB_PREFIXES.includes(prefix)) return !METALLB_NAMES.includes(name);
@@ -60,7 +60,7 @@ export interface ServicePort {
   readonly port: number;
   /** Null with `allocateLoadBalancerNodePorts: false`. */
   readonly nodePort: number | null;
-  /** Port of all pods. Null: only the endpoints know theirs, because it has a name or the Service no selector. */
+  /** Port on the pods. Null: the endpoints give it, because the target is a name or the Service has no selector. */
   readonly targetPort: number | null;
 }
 
@@ -71,7 +71,7 @@ export interface Service {
   readonly name: string;
   readonly uid: string;
   readonly resourceVersion: string;
-  /** Time in RFC 3339, which sorts as text. */
+  /** Creation time in RFC 3339, which sorts as text. */
   readonly createdAt: string;
   /** True for the type LoadBalancer, until the Service is being deleted. */
   readonly wantsLoadBalancer: boolean;
@@ -84,7 +84,7 @@ export interface Service {
   /** True for `externalTrafficPolicy: Local`. */
   readonly isLocal: boolean;
   readonly healthCheckNodePort: number | null;
-  /** Null: it has no `sessionAffinity`. */
+  /** Timeout of `sessionAffinity: ClientIP`; null: no affinity. */
   readonly affinitySeconds: number | null;
   /** True for `ipFamilyPolicy: PreferDualStack`. */
   readonly needsOneFamily: boolean;
@@ -92,22 +92,22 @@ export interface Service {
   readonly sourceRanges: readonly string[];
   /** Requested addresses, as written. */
   readonly addresses: readonly string[];
-  /** A request to another load balancer that does not count, because the Service has or requests another address. */
+  /** Another load balancer's annotation that is ignored, because the Service has or requests another address. */
   readonly staleRequest: OtherRequest["stale"];
   readonly addressPool: string | null;
   readonly sharingKey: string | null;
-  /** Another balancer's sharing key, which allows one address and does not demand it. Null also beside `sharingKey`. */
+  /** Another balancer's sharing key, which allows sharing but does not demand it. Null if `sharingKey` is set. */
   readonly optionalSharingKey: string | null;
   /** Keys of annotations that look like ours or another load balancer's, and have no effect. */
   readonly unknownAnnotations: readonly string[];
   readonly ignoredFields: readonly Notice[];
-  /** As written. */
+  /** Value of `ananta/ip-mode`, not validated. */
   readonly ipMode: string;
-  /** As written; null: the controller's setting decides. */
+  /** Value of `ananta/backends`, not validated; null: the controller's setting decides. */
   readonly backends: string | null;
-  /** As written; null: its pods do not leave with its address. */
+  /** Value of `ananta/egress`, not validated; null: absent. */
   readonly egress: string | null;
-  /** As written; "": absent. */
+  /** Values of the balancing annotations, not validated; "": absent. */
   readonly balancing: Readonly<Record<"balance" | "redispatch" | "slowStartSeconds" | "maxConnections", string>>;
   readonly finalizers: readonly string[];
   readonly ingress: readonly Ingress[];
@@ -176,15 +176,15 @@ export function isServed({ wantsLoadBalancer, loadBalancerClass }: Service, own:
   return wantsLoadBalancer && (loadBalancerClass === null ? isDefault : loadBalancerClass === own);
 }
 
-/** True if the pods that the Service selects are to leave with its address. */
+/** True if the pods that the Service selects are to use its address for outbound connections. */
 export const wantsEgress = ({ egress, selector }: Service): boolean => egress === "true" && selector !== null;
 
 export interface Endpoint {
   readonly address: string;
   readonly node: string | null;
-  /** UID of its pod; null: it is none. */
+  /** UID of its pod; null: the endpoint is not a pod. */
   readonly pod: string | null;
-  /** One that terminates still serves, and should get connections only if no endpoint is ready. */
+  /** A terminating endpoint still serves, but should get connections only if no endpoint is ready. */
   readonly state: "ready" | "terminating" | "unready";
   /** Its port numbers, by the name of the Service's port. */
   readonly ports: Readonly<Record<string, number>>;
@@ -241,8 +241,8 @@ export interface RawNode extends Resource {
 }
 
 /**
- * Whether a node is ready does not count (KEP-3458): it is not when it loses the API server, and still serves then. The
- * probes decide.
+ * A node's Ready condition is ignored (KEP-3458): a node that loses the API server is not ready, but still serves. The
+ * health checks decide.
  */
 export function readNode({ metadata, spec, status }: RawNode, usesExcluded = false): Node {
   const isLeaving = spec?.taints?.some(({ key }) => key === LEAVING) === true;

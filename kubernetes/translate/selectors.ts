@@ -1,7 +1,7 @@
 /** [pure] Label selectors of Kubernetes. */
 import type { Labels } from "../../lib/objects/label-selector.js";
 
-/** An empty one selects everything. Only the selectors of node affinity have Gt and Lt. */
+/** An empty selector matches everything. Only the selectors of node affinity have Gt and Lt. */
 export interface Selector {
   readonly matchLabels?: Labels | undefined;
   readonly matchExpressions?: readonly Requirement[] | undefined;

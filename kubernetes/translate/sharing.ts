@@ -1,7 +1,7 @@
 /**
- * [pure] Joins groups of Services that have one sharing key and want one address into one frontend. They are of
- * different namespaces, if the address's pool allows that, or they have MetalLB's key. That key only allows sharing: a
- * Service without an address joins the first one of its namespace whose ports differ, and else gets its own.
+ * [pure] Joins groups with the same sharing key and the same wanted address into one frontend. Such groups are in
+ * different namespaces, if the address's pool allows that, or use MetalLB's key. That key only permits sharing: a
+ * Service without an address joins the first one in its namespace whose ports differ, or else gets its own address.
  */
 import type { AddressFamily } from "../../lib/core/address.js";
 import { type AddressPools, admits, poolOf } from "./address-pools.js";
@@ -9,17 +9,17 @@ import { nameOf, type Owner } from "./owner.js";
 import { formerAddress, hasAddress, type Problem, requestOf } from "./placement.js";
 import type { Service } from "./resources.js";
 
-/** Services that get one address. */
+/** The groups of one frontend, which share its address, and their Services. */
 export interface Sharers {
   readonly groups: readonly string[];
   readonly services: readonly Service[];
-  /** The address that they want; null: any, or they have no sharing key. */
+  /** The wanted address; null: any, or the Services have no sharing key. */
   readonly address: string | null;
 }
 
 export interface Group {
   readonly name: string;
-  /** Those of its Services that are to be served in the family. */
+  /** The group's Services that are to be served in the address family. */
   readonly services: readonly Service[];
   /** Address of its Vip. */
   readonly address: string | undefined;
@@ -33,7 +33,7 @@ export function sharingIdOf(owner: Owner, service: Service): string | null {
   return key === null ? null : nameOf(owner, "key", key);
 }
 
-/** Each group is in one item of the result. */
+/** Partitions the groups into frontends. */
 export function joinGroups(groups: readonly Group[], family: AddressFamily, pools: AddressPools): readonly Sharers[] {
   const byKey = new Map<string | null, Sharers[]>();
   const singles = groups.map((group): Sharers => {
@@ -59,7 +59,7 @@ export function joinGroups(groups: readonly Group[], family: AddressFamily, pool
 
 function wantedBy({ services, address }: Group, family: AddressFamily, pools: AddressPools): string | null {
   if (services.every((service) => keyOfSharing(service) === null)) return null;
-  // A Service that is left out of its group has no say.
+  // If some Services of the group have an address, the requests of those without one are ignored.
   const served = services.filter((service) => formerAddress(service, family) !== undefined);
   const requests = (served.length > 0 ? served : services).flatMap((service) => {
     const request = requestOf(service, family);
@@ -84,11 +84,11 @@ function mayJoin(guest: Sharers, host: Sharers, pools: AddressPools): boolean {
   if (address !== host.address) return false;
   if (agreeIn("namespace")) return true;
   const pool = poolOf(pools, address);
-  if (pool === undefined) return all.every((one) => hasAddress(one, address)); // as while its pool is renamed
+  if (pool === undefined) return all.every((one) => hasAddress(one, address)); // e.g. during a pool's rename
   return pool.isSharedAcrossNamespaces && all.every((one) => admits(pool, one.namespace) || hasAddress(one, address));
 }
 
-/** Says why the Service cannot join one of its `peers` that has the address that it requests. */
+/** Returns a problem if a peer in another namespace has the requested address, and the pool forbids sharing it. */
 export function sharingProblem(
   service: Service,
   peers: readonly Service[],

@@ -16,8 +16,8 @@ interface GuardedPort {
 
 const EVERYONE = { ipv4: "0.0.0.0/0", ipv6: "::/0" } as const;
 /**
- * The Managers refuse a group with this many rules besides the last one. No more are made, because ports times ranges
- * can be more than the controller's memory holds.
+ * The Managers refuse a security group with this many rules plus the final deny. Rules beyond it are not generated,
+ * because ports times ranges could exhaust the controller's memory.
  */
 const REFUSED_RULES = 256;
 

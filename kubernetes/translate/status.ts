@@ -12,7 +12,7 @@ import type { Notice } from "./ignored-fields.js";
 import { type Problem, requestOf } from "./placement.js";
 import { ANNOTATIONS, type Condition, type Ingress, type Service, wantsEgress } from "./resources.js";
 
-/** Release 0.3.0 has set it. It is removed, because it would hold a Service for ever after an uninstall. */
+/** Finalizer that release 0.3.0 added. It is removed, because after an uninstall it would block the deletion. */
 export const FINALIZER = "service.kubernetes.io/load-balancer-cleanup";
 
 /** Result for a Service in one family. */
@@ -20,7 +20,7 @@ export interface Outcome {
   readonly family: AddressFamily;
   /** The address for its status, also one that cannot be served (P6 in `placement.ts`). Null: it has none. */
   readonly address: string | null;
-  /** Only "served" has the Service's ports in a Vip, and in the status. "taken": the address is another one's. */
+  /** "served": a Vip and the status have the Service's ports. "taken": another Service has the address. */
   readonly use: "served" | "taken" | "unused";
   readonly problem: Problem | null;
 }
@@ -28,7 +28,7 @@ export interface Outcome {
 /** The status that a Service should have. */
 export interface Report {
   readonly ingress: readonly Ingress[];
-  /** Null: the controller lets go of the Service. */
+  /** Null: the controller no longer serves the Service, and removes its condition. */
   readonly condition: (Problem & { readonly status: "True" | "False" }) | null;
   readonly notices?: readonly Notice[];
 }
@@ -39,15 +39,15 @@ export const conditionType = (loadBalancerClass: string): string => `${loadBalan
 export const conditionOf = (service: Service, type: string): Condition | null =>
   service.conditions.find((condition) => condition.type === type) ?? null;
 
-/** If a pool names its routers, the Vip's released reason is `CannotAnnounce`, and only the message has the cause. */
+/** True if a BGP session is missing. For a pool that names its routers, only the message shows that cause. */
 export const lacksSession = ({ reason, message }: Problem): boolean =>
   reason === "NoBgpSession" || (reason === "CannotAnnounce" && message.includes(" has no BGP session for it with "));
 
-/** A missing BGP session comes last. During a move it is expected, and must not hide that the rest is not ready. */
+/** A missing BGP session ranks last: it is expected during a migration, and must not hide other problems. */
 export const firstProblem = (problems: readonly (Problem | null)[]): Problem | null =>
   problems.find((one) => one && !lacksSession(one)) ?? problems.find(Boolean) ?? null;
 
-/** `outcomes` are in the order of the Service's families. `others` count if the Service itself is right. */
+/** `all` has an outcome for each family of the Service, in order. `others` rank after its own problems. */
 export function reportOf(
   service: Service,
   choice: Choice,
@@ -80,7 +80,7 @@ export function reportOf(
   const because = choice.because ? `, because ${choice.because}` : "";
   const lack = missing ? `; no ${missing.family === "ipv4" ? "IPv4" : "IPv6"} address is available to it` : "";
   const message = `all MUXes send ${addresses.join(" and ")} ${way}${because}${lack}`;
-  // With Proxy, kube-proxy does not lead the ports of another Service's address to this one.
+  // ipMode Proxy keeps kube-proxy from sending traffic for another Service's address to this Service.
   const entries = outcomes.flatMap(({ address: ip, use }): Ingress | [] =>
     ip === null ? [] : { ip, ipMode: use === "taken" ? "Proxy" : ipMode, ...(use === "served" && { ports }) },
   );
@@ -90,7 +90,7 @@ export function reportOf(
   };
 }
 
-/** True if the Service only prefers an address of this family, and gets none. Pods with egress would be held for it. */
+/** True if a PreferDualStack Service can do without this family. With egress it cannot: its pods would be blocked. */
 function isDispensable(service: Service, { family, address, problem }: Outcome): boolean {
   const request = requestOf(service, family);
   const isRequested = "reason" in request || request.address !== "";
@@ -99,7 +99,7 @@ function isDispensable(service: Service, { family, address, problem }: Outcome):
   );
 }
 
-/** Entries of the status beside the outcome's address and of its family. They stay until the Service chooses one. */
+/** Returns further addresses of the outcome's family in the status. They stay until the Service requests one. */
 function furtherAddresses(service: Service, { family, address }: Outcome): readonly Ingress[] {
   const ofFamily = service.ingress.filter(({ ip }) => ip?.includes(":") === (family === "ipv6"));
   const others = ofFamily.filter(({ ip = "" }) => parseIpAddress(ip) !== address);
@@ -119,7 +119,7 @@ function requestProblem({ staleRequest: stale }: Service, further: readonly Ingr
     : conflict(`${others} is not served, because the Service has another address of that family`);
 }
 
-/** A Service that has moved on to another class keeps the addresses that its new controller has written. */
+/** Final status of a Service that is no longer served. If it has another class now, its addresses stay. */
 export const releaseOf = ({ wantsLoadBalancer, loadBalancerClass, ingress }: Service): Report => ({
   ingress: wantsLoadBalancer && loadBalancerClass !== null ? ingress : [],
   condition: null,
@@ -146,8 +146,8 @@ function ipModeProblem({ ipMode, ports }: Service): Problem | null {
 }
 
 /**
- * Returns the merge patch that gives the Service this status, or null if it has it. The patch replaces whole lists, so
- * it names the version that they come from. `now` is a time in RFC 3339.
+ * Returns the merge patch that gives the Service this status, or null if nothing changes. The patch replaces whole
+ * lists, so it is conditional on the resource version. `now` is a time in RFC 3339.
  */
 export function patchOf(service: Service, { ingress, condition }: Report, type: string, now: string): object | null {
   const before = conditionOf(service, type);

@@ -1,4 +1,4 @@
-/** Decides when the site is saved: soon after a change of objects or backends, and seldom for SNAT ports and health. */
+/** Schedules the site's backups: soon after a change of objects or backends, but hourly for SNAT ports and health. */
 import type { Clock } from "../../../lib/runtime/env.js";
 import { messageOf } from "../../api/api.js";
 import { timestampOf } from "../../pause.js";
@@ -9,7 +9,7 @@ import type { Holding, Site } from "./site.js";
 
 /** Bounds of the time in ms between two backups. */
 const GAP_MS = { min: 5_000, max: 3_600_000 };
-/** Mean rate at which backups are written at most. etcd keeps all versions of some minutes. */
+/** Limit of the mean rate at which backups are written. etcd keeps every version for some minutes. */
 const BYTES_PER_MS = 20;
 
 export class BackupSchedule {
@@ -39,14 +39,14 @@ export class BackupSchedule {
     this.#changes++;
   }
 
-  /** Notes a change that only waits for the shortest gap. Returns a test of whether a backup has it. */
+  /** Requests a backup after the minimum gap. The returned function tells whether that backup has been made. */
   urge(): () => boolean {
     this.#saved.gapMs = GAP_MS.min;
     const change = ++this.#changes;
     return () => this.#saved.changes >= change;
   }
 
-  /** `isLast`: the keeper ends, and does not wait for the gap. */
+  /** `isLast`: the keeper is stopping, so the gap since the last backup is ignored. */
   async saveIfDue(record: ManagerRecord, isLast = false): Promise<void> {
     const ageMs = this.#clock.nowMs() - this.#saved.atMs;
     if (ageMs < this.#saved.gapMs && !isLast) return;
@@ -55,12 +55,12 @@ export class BackupSchedule {
     if (holding === null) return;
     const outline = `${holding.epoch} ${record.nextId} ${holding.outline}`;
     if (!this.isPending && outline === this.#saved.outline && ageMs < GAP_MS.max) return;
-    this.#saved = { ...this.#saved, changes: -1, atMs: this.#clock.nowMs() }; // a failure waits, too
+    this.#saved = { ...this.#saved, changes: -1, atMs: this.#clock.nowMs() }; // a retry also waits for the gap
     const gapMs = Math.max(GAP_MS.min, (await this.save(holding, record)) / BYTES_PER_MS);
     this.#saved = { changes, outline, atMs: this.#clock.nowMs(), gapMs };
   }
 
-  /** Resolves with the number of bytes. */
+  /** Downloads and stores a backup. Resolves with its size in bytes. */
   async save(holding: Holding, { nextId }: ManagerRecord): Promise<number> {
     const { clusterId, epoch, index } = holding;
     const facts = { clusterId, epoch, index, nextId, savedAt: timestampOf(this.#clock) };
@@ -70,7 +70,7 @@ export class BackupSchedule {
       this.#failure = null;
       return bytes.length;
     } catch (cause) {
-      // The random name would make each attempt a new problem.
+      // Mask the backup's random name, or each failed attempt would be reported as a new problem.
       const text = `the site cannot be backed up: ${messageOf(cause).replaceAll(/(?<=ananta-backup-)[\w-]+/g, "*")}`;
       this.#failure = { text, sinceMs: this.#failure?.sinceMs ?? this.#clock.nowMs() };
       throw new Error(text, { cause });

@@ -6,7 +6,7 @@ import { labelsOf, type Namespace, type WithData } from "../namespace.js";
 /** A Secret holds 1 MiB. */
 const PART_BYTES = 900_000;
 const FACTS = "ananta/backup";
-/** Age in ms from which no keeper still writes an incomplete backup. Two keepers may run during an upgrade. */
+/** Age in ms at which an incomplete backup is deleted. A younger one may be a second keeper's, during an upgrade. */
 const ABANDONED_MS = 300_000;
 
 const facts = z.object({
@@ -15,11 +15,11 @@ const facts = z.object({
   partCount: z.number(),
   clusterId: z.string().optional(),
   epoch: z.number(),
-  /** Log index that it has at least. */
+  /** The backup contains the log at least up to this index. */
   index: z.number(),
-  /** No Manager that it knows has this node id, or a higher one. */
+  /** Lowest node id that no Manager had used when the backup was made. */
   nextId: z.number(),
-  /** RFC 3339. */
+  /** Time of the backup in RFC 3339. */
   savedAt: z.string(),
 });
 
@@ -30,7 +30,7 @@ export type Backup = Facts & { readonly secrets: readonly string[] };
 /** Positive if `a` has more of the log than `b`. */
 export const lead = (a: Position, b: Position): number => a.epoch - b.epoch || a.index - b.index;
 
-/** The names are in the order of the parts, also when sorted. */
+/** Names of a backup's Secrets. The padding makes them sort in the order of the parts. */
 const secretsOf = ({ name, partCount }: Facts): readonly string[] =>
   Array.from({ length: partCount }, (_, part) => `${name}-${String(part).padStart(3, "0")}`);
 
@@ -79,7 +79,7 @@ export async function saveBackup(namespace: Namespace, given: Omit<Facts, "name"
     throw caught;
   }
   for (const secret of before) {
-    const former = factsOf(secret); // without them it may be the newer one
+    const former = factsOf(secret); // a Secret with unreadable facts stays: it may be newer
     if (former !== null && lead(own, former) >= 0) await namespace.delete("secrets", secret);
   }
 }

@@ -1,7 +1,7 @@
 /**
- * A Manager's pod binds its node id to its disk, and gets its settings from the record.
+ * A Manager's pod binds its node id to its disk, and gets its settings from the record (`record.ts`).
  *
- * (D1) A node id runs on one disk only. On another one it would have forgotten its votes, or found a second site.
+ * (D1) A node id runs on one disk only. On an empty disk it would forget its Raft votes, or bootstrap a second site.
  * (D2) Once the disk has the settings, a start needs no API server.
  */
 import { execFile } from "node:child_process";
@@ -32,7 +32,7 @@ interface ReplicaSettings {
   readonly dataFolder: string;
 }
 
-/** False if the folder was emptied, or does not answer. A running Manager would not notice, because its files are open. */
+/** False if the data folder was emptied or is unreadable. A running Manager would not notice: its files are open. */
 export const hasDisk = ({ dataFolder }: ReplicaSettings): boolean => existsSync(join(dataFolder, DISK_FILE));
 
 /** Rejects if this pod must not run a Manager. The keeper then replaces it. */
@@ -73,7 +73,7 @@ export async function openDisk(namespace: Namespace, { clusterId, nodeId, folder
 
 const partsOf = ({ backup }: Member): readonly string[] => backup.map((name) => join(BACKUP_FOLDER, name));
 
-/** The Manager has never run, so the rest of an interrupted restore can go. */
+/** Restores the member's backup. The Manager has never run, so leftovers of an interrupted restore can be deleted. */
 async function restore(member: Member, settings: ReplicaSettings): Promise<void> {
   const inFolder = (name: string): string => join(settings.dataFolder, name);
   const remove = (...paths: string[]) => Promise.all(paths.map((path) => rm(path, { recursive: true, force: true })));

@@ -1,14 +1,14 @@
-/** The records with which an epoch begins, or with which the keeper takes over Managers that it finds. */
+/** Builds the Managers' record for a new cluster epoch, or for existing Managers that the keeper adopts. */
 import type { Backup } from "./backups.js";
 import { EPOCH } from "./manifests.js";
 import { voterSetsOf } from "./plan.js";
 import { type ManagerRecord, newMember } from "./record.js";
 import type { Workload } from "./workload.js";
 
-/** Ids that are skipped without a record. Managers that have left no trace may have had them. */
+/** Number of node ids to skip if the record was lost. Managers that have left no trace may have used them. */
 const SKIPPED_IDS = 100;
 
-/** One Manager restores the backup, or founds an empty site if there is none. */
+/** Returns a record with one Manager, which restores the backup, or bootstraps an empty site if there is none. */
 export function nextEpoch(before: ManagerRecord, backup: Backup | null, hasClaim: boolean): ManagerRecord {
   const id = Math.max(before.nextId, backup?.nextId ?? 0);
   return {
@@ -22,7 +22,7 @@ export function nextEpoch(before: ManagerRecord, backup: Backup | null, hasClaim
   };
 }
 
-/** The record of a new site, of one of release 0.3.0, or in place of a record that was deleted. */
+/** Builds a record where none exists: for a new site, for a site of release 0.3.0, or after a deletion. */
 export function firstRecord(workload: Workload, backup: Backup | null, hasClaim: boolean): ManagerRecord {
   const { pods, claims, statefulIds } = workload;
   const disks = [
@@ -33,7 +33,7 @@ export function firstRecord(workload: Workload, backup: Backup | null, hasClaim:
   const lastId = Math.max(statefulIds, ...pods.keys(), ...claims.keys(), backup?.nextId ?? 0);
   const epoch = Math.max(backup?.epoch ?? 0, ...disks.map((disk) => Number(disk.epoch ?? 1)));
   const found = disks.flatMap((disk) => (Number(disk.epoch ?? 1) === epoch ? disk.id : [])).sort((a, b) => a - b);
-  // Release 0.3.0 had 1, 3 or 5 founders. Its logs do not name them.
+  // Release 0.3.0 began with 1, 3 or 5 voters, which its Raft log does not list. So round up to an odd number.
   const voters = isOfSiteOperator || found.length === 0 ? found : Array.from({ length: lastId | 1 }, (_, at) => at + 1);
   const record = {
     epoch,

@@ -17,13 +17,13 @@ import { type ManagerRecord, newMember, podNameOf, RECORD_MAP, recordIn, writeRe
 import type { Site } from "./site.js";
 import { converge, mayStart, observe, readWorkload, restart, type Workload, writeBudget } from "./workload.js";
 
-/** Times in ms until the next round: after a step, while something is awaited, and at rest. */
+/** Times in ms until the next round: after a step, while waiting for something, and when nothing is to do. */
 const PAUSE_MS = { step: 100, wait: 1_000, rest: 10_000 };
-/** Time in ms between attempts to spread the Managers against the scheduler's choice. */
+/** Time in ms before spreading is tried again, after the scheduler has put a new Manager on a crowded node. */
 const SPREAD_MS = 3_600_000;
 /** Time in ms after which a wait or a failure is worth an Event. */
 const STUCK_MS = 30_000;
-/** Time in ms for which a rebuild waits for a silent survivor. It may be rebooting, and know more than the backup. */
+/** Time in ms for which a rebuild waits for a surviving Manager. It may be rebooting, and be ahead of the backup. */
 const SURVIVOR_MS = 120_000;
 
 export interface ManagerSetOptions extends Storage {
@@ -48,7 +48,7 @@ export class ManagerSet {
   #crowdedAtMs = -Infinity;
   #problem: { readonly text: string; readonly sinceMs: number; isPosted: boolean } | null = null;
   #servingEpoch: number | null = null;
-  /** Undefined: an earlier keeper may have left one. */
+  /** Problem last written to `STATE_MAP`. Undefined: none written yet, but an earlier keeper may have left one. */
   #published: string | null | undefined;
 
   constructor(env: ControllerEnv, options: ManagerSetOptions) {
@@ -57,12 +57,12 @@ export class ManagerSet {
     this.backups = new BackupSchedule(env.clock, options.namespace, options.site);
   }
 
-  /** Null: the Managers are as the chart wants them. */
+  /** Reason why the Managers do not match the chart yet; null: they do. */
   get problem(): string | null {
     return this.#problem?.text ?? (this.#servingEpoch === null ? "no majority has answered yet" : null);
   }
 
-  /** Epoch of the majority that has answered last. */
+  /** Cluster epoch in which a majority last answered; null: none has yet. */
   get servingEpoch(): number | null {
     return this.#servingEpoch;
   }
@@ -79,7 +79,7 @@ export class ManagerSet {
     }
     const failures: string[] = [];
     const note = (caught: unknown): void => void failures.push(messageOf(caught));
-    // Each part also works if another one is refused, as by a quota.
+    // The following steps run even if an earlier one is refused, as by a quota.
     await converge(round.workload, round.situation, this.#options).catch(note);
     const step = await this.#plan(round);
     await this.#take(step, round).catch(note);
@@ -98,7 +98,7 @@ export class ManagerSet {
     return isResting ? PAUSE_MS.rest : PAUSE_MS.step;
   }
 
-  /** A drain of the last node evicts the keeper first, and no other one could then let the Managers go. */
+  /** Saves a backup and updates the disruption budget at exit. After the last node's drain, no keeper could do so. */
   async lastRound(): Promise<void> {
     const round = await this.#read();
     if (round === null) return;
@@ -132,7 +132,7 @@ export class ManagerSet {
     const quorum = await this.#options.site.quorum(members.flatMap((one) => (one.isStarted ? one.id : [])));
     if (quorum !== null) {
       const wasSilent = this.#silentSinceMs !== null;
-      if (wasSilent) this.#downSinceMs.clear(); // none was ready without a leader
+      if (wasSilent) this.#downSinceMs.clear(); // without a leader no Manager could be ready
       this.#silentSinceMs = null;
       this.#servingEpoch = record.epoch;
       return wasSilent ? { kind: "wait", reason: "the majority is back" } : stepWithQuorum(situation, quorum);
@@ -231,7 +231,7 @@ export class ManagerSet {
     return hasLasted ? failure.text.slice(0, CAUSE_MAX) : null;
   }
 
-  /** Tells `status` and the Services what keeps the keeper from its work, such as a quota. */
+  /** Publishes what blocks the keeper, such as a quota, for `ananta status` and the Services' conditions. */
   async #publish(text: string | null): Promise<void> {
     if (text === this.#published) return;
     await this.#options.namespace.setKey(STATE_MAP, MANAGERS_PROBLEM, text);

@@ -1,4 +1,4 @@
-/** The resources of a Manager. The chart's PodTemplate owns all but the claim, so they go with the chart. */
+/** A Manager's Kubernetes resources. The chart's PodTemplate owns all but the PVC, so an uninstall deletes them. */
 import { createHash } from "node:crypto";
 import type { Resource } from "../../api/reflector.js";
 import { labelsOf } from "../namespace.js";
@@ -7,7 +7,7 @@ import { claimNameOf, type Member, podNameOf, PORTS } from "./record.js";
 
 /** Name of the PodTemplate, of the PodDisruptionBudget, and of the StatefulSet of release 0.3.0. */
 export const WORKLOAD = "ananta-manager";
-/** Annotations of pods. Claims have the epoch, too. */
+/** Annotations of the Managers' pods. Their PVCs also have `EPOCH`. */
 export const [EPOCH, TEMPLATE_HASH] = ["ananta/epoch", "ananta/template"];
 /** The Services of release 0.3.0 select this label. */
 const POD_NAME = "statefulset.kubernetes.io/pod-name";
@@ -27,7 +27,7 @@ export interface PodTemplate extends Resource {
 }
 
 export interface Storage {
-  /** True if new Managers get claims. */
+  /** True if new Managers get PersistentVolumeClaims. */
   readonly volumes: boolean;
   /** Size of a claim, as in "2Gi". */
   readonly storage: string;
@@ -35,7 +35,7 @@ export interface Storage {
   readonly storageClass: string;
 }
 
-/** Annotation of a claim with the values for which it was made. The API server may fill in another class. */
+/** Annotation of a PVC with the chart values from which it was made. The API server may fill in another class. */
 export const STORAGE = "ananta/storage";
 export const storageText = ({ volumes, storage, storageClass }: Storage): string =>
   volumes ? `${storage} ${storageClass}` : "none";
@@ -59,7 +59,7 @@ const ownedBy = (owner: PodTemplate, name: string) => ({
 export function podOf(owner: PodTemplate, member: Member, epoch: number, avoided: readonly string[]): object {
   const { metadata, spec } = owner.template;
   const name = podNameOf(member.id);
-  // A backup is deleted when there is a newer one, and the pod must still start after a reboot.
+  // The Secrets are optional: a newer backup replaces them, and the pod must still start after a reboot.
   const sources = member.backup.map((secret) => ({ secret: { name: secret, optional: true } }));
   const own = [
     ...(member.hasClaim ? [{ name: "data", persistentVolumeClaim: { claimName: claimNameOf(member.id) } }] : []),
@@ -81,7 +81,7 @@ export function podOf(owner: PodTemplate, member: Member, epoch: number, avoided
     spec: {
       ...spec,
       volumes: spec.volumes.map((volume) => own.find((one) => one.name === volume.name) ?? volume),
-      // Pods that start together know nothing of each other. A successor must not count the one that leaves.
+      // This spreads pods that start together. A joining pod is exempt: it would count the pod that it replaces.
       ...(member.start === "join" && member.disk === null ? {} : { topologySpreadConstraints: [SPREAD] }),
       ...(avoided.length === 0 ? {} : { affinity: { ...spec.affinity, nodeAffinity } }),
     },

@@ -40,6 +40,6 @@ export function placesOf(
     .map(({ name }) => name);
 }
 
-/** Nodes that are no places, although the scheduler uses them for a pod that tolerates every taint. */
+/** Nodes that are cordoned or not ready. The scheduler would still use them for a pod that tolerates every taint. */
 export const closedNodes = (nodes: Nodes): readonly string[] =>
   [...nodes.values()].flatMap(({ name, isReady, isCordoned }) => (isReady && !isCordoned ? [] : name));

@@ -1,18 +1,18 @@
 /**
  * [pure] The next step towards the wanted Managers (docs/internals/decisions/0181-the-keeper-runs-the-managers.md).
  *
- * (M1) One Manager begins an epoch. All others join it, one at a time, so no change founds a second site.
+ * (M1) One Manager begins an epoch. All others join it, one at a time, so no change bootstraps a second site.
  * (M2) A voter is replaced only when its successor has the state.
- * (M3) Only lost disks lead to a rebuild. Silence never does.
+ * (M3) Only lost disks lead to a rebuild. Managers that only fail to answer never do.
  */
 import { isEqual } from "../../../lib/core/equal.js";
 import type { ManagerRecord, Member } from "./record.js";
 
-/** Time in ms after which a voter that is not ready is replaced. One with a claim may wait for its volume. */
+/** Time in ms after which a voter that is not ready is replaced. With a PVC, it may be waiting for its volume. */
 const DOWN_MS = { plain: 30_000, withClaim: 300_000 };
-/** Time in ms after which another Manager is tried in place of one that has started, and cannot join. */
+/** Time in ms after which a new Manager that has started, but has not become a voter, is replaced. */
 const JOIN_MS = 600_000;
-/** Time in ms for which a drain waits for the successor of a Manager. */
+/** Maximum time in ms for which the drain of a node is blocked until a Manager's successor is ready. */
 const DRAIN_MS = 120_000;
 /** Time in ms without a majority before a rebuild, in which survivors can start and a change of voters can end. */
 const REBUILD_MS = 10_000;
@@ -20,7 +20,7 @@ const REBUILD_MS = 10_000;
 /** A member, and what the API server shows of it. */
 export interface Seen extends Member {
   readonly node: string | null;
-  /** True if its process answers probes. */
+  /** True if its container has passed the kubelet's startup probe. */
   readonly isStarted: boolean;
   /** Time in ms for which it has not been a ready voter; null: it is one. */
   readonly downMs: number | null;
@@ -38,11 +38,11 @@ export interface Situation {
   readonly record: ManagerRecord;
   readonly members: readonly Seen[];
   readonly replicas: number;
-  /** True if new Managers get claims. */
+  /** True if new Managers get PersistentVolumeClaims. */
   readonly volumes: boolean;
-  /** Nodes that take a new Manager. */
+  /** Nodes on which a new Manager can be scheduled. */
   readonly places: readonly string[];
-  /** False if the scheduler has recently put a Manager beside another one, although there was a better place. */
+  /** False if the scheduler has recently put a Manager beside another one, although an emptier node existed. */
   readonly maySpread: boolean;
 }
 
@@ -72,7 +72,7 @@ export function stepWithoutQuorum({ record, members }: Situation, silentMs: numb
   const isHopeless = voterSetsOf(record).some((voters) => !hasMajority(voters, survives)); // (M3)
   if (isHopeless)
     return survivors.length === 0 || silentMs >= REBUILD_MS ? { kind: "rebuild" } : wait("the majority is lost");
-  // The chart may correct the image or the setting that keeps it from starting.
+  // Restart a Manager that is down and outdated: the new template may fix the image or setting that broke it.
   const broken = survivors.findLast(
     (one) => one.isOutdated && one.downMs !== null && (one.hasClaim || !record.hasServed),
   );
@@ -112,7 +112,7 @@ export function stepWithQuorum(situation: Situation, quorum: Quorum): Step {
   return need === null ? { kind: "rest" } : wait(`no node takes a Manager, and ${need}`);
 }
 
-/** The newest voter on the node that has the most. There is always a voter. */
+/** The newest voter on the node with the most voters. `voters` is never empty. */
 const mostCrowded = (voters: readonly Seen[]): Seen =>
   voters.reduce((most, one) => (countOn(one.node, voters) >= countOn(most.node, voters) ? one : most));
 
@@ -122,7 +122,7 @@ function worstFault(situation: Situation) {
   const voters = votersIn(situation);
   const fewest = Math.min(...places.map((node) => countOn(node, voters)));
   const maySpread = situation.maySpread && voters.every(({ downMs }) => downMs === null);
-  // A better place is not worth a volume that the successor would lack.
+  // A Manager with a PVC is not moved for spreading if its successor would get none.
   const isCrowded = (one: Seen) =>
     maySpread && (volumes || !one.hasClaim) && one === mostCrowded(voters) && countOn(one.node, voters) > fewest + 1;
   const faults: Readonly<Record<string, (voter: Seen) => boolean>> = {
@@ -139,7 +139,7 @@ function worstFault(situation: Situation) {
   return null;
 }
 
-/** Nodes that the next Manager should avoid: those with more of the staying voters than another one has. */
+/** Nodes that the next Manager should avoid: those with more remaining voters than the emptiest node. */
 export function crowdedNodes(situation: Situation): readonly string[] {
   const leaving = worstFault(situation)?.id;
   const staying = votersIn(situation).filter(({ id }) => id !== leaving);
@@ -147,7 +147,7 @@ export function crowdedNodes(situation: Situation): readonly string[] {
   return situation.places.filter((node) => countOn(node, staying) > fewest);
 }
 
-/** Number of Managers that evictions must leave. It is 0 if they have nowhere to go, so that every drain ends. */
+/** `minAvailable` of the PodDisruptionBudget. It is 0 if the Managers have nowhere to go, so that every drain ends. */
 export function minAvailable(situation: Situation): number {
   const { members, places } = situation;
   const joiner = joinerIn(situation);

@@ -1,4 +1,4 @@
-/** The Managers of a site, as a ConfigMap records them. Each write is conditional, so all writers agree on it. */
+/** The *record*: a ConfigMap that lists the Managers of a site. Every write is conditional on the resource version. */
 import { z } from "zod";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Namespace, WithData } from "../namespace.js";
@@ -11,11 +11,11 @@ const ids = z.array(z.number()).readonly();
 const member = z.object({
   /** Node id in Raft. It is never used again. */
   id: z.number(),
-  /** Source of its first state. "adopt": it had one before this record. */
+  /** Source of its initial state. "found": it bootstraps an empty site. "adopt": its data is older than this record. */
   start: z.enum(["found", "restore", "join", "adopt"]),
-  /** Replicas in its settings, with itself. */
+  /** Node ids of the replicas in its settings, including its own. */
   peers: ids,
-  /** Secrets with the parts of the backup that it restores. Managers write the record, and must get no other Secret. */
+  /** Secrets of the backup that it restores. Managers can write the record, so the pattern bars other Secrets. */
   backup: z.array(z.string().regex(/^ananta-backup-[\w-]+$/)).readonly(),
   /** False: its disk is an emptyDir, and ends with its pod. */
   hasClaim: z.boolean(),
@@ -28,12 +28,12 @@ const member = z.object({
 const record = z.object({
   epoch: z.number(),
   nextId: z.number(),
-  /** The voters, and at most one that joins. */
+  /** The voters, and at most one Manager that is joining. */
   members: z.array(member).readonly(),
   voters: ids,
-  /** Voters after a change that may have been made. It is written before the Managers are asked. */
+  /** Voters after a membership change that may have been committed. It is written before the change is requested. */
   proposed: ids.nullable(),
-  /** Sets of voters of former epochs. No Manager starts while one of them may have a majority. */
+  /** Voter sets of former epochs. No new Manager starts while one of these sets may still have a majority. */
   former: z.array(ids).readonly(),
   /** True once a majority of this epoch has answered. */
   hasServed: z.boolean(),
@@ -50,11 +50,11 @@ export const newMember = (facts: Pick<Member, "id" | "start" | "hasClaim"> & Par
   ...facts,
 });
 
-/** Name of a Manager's pod and Service. Both this and its claim are named as by the StatefulSet of release 0.3.0. */
+/** Name of a Manager's pod and Service. It and the PVC's name match those of the StatefulSet of release 0.3.0. */
 export const podNameOf = (id: number): string => `ananta-manager-${id - 1}`;
 export const claimNameOf = (id: number): string => `data-${podNameOf(id)}`;
 
-/** The pod finds its own name in /etc/hosts, and listens there. All others get the address of its Service. */
+/** A Manager's addresses. The name resolves to the pod's IP inside the pod, and to its Service elsewhere. */
 export const replicaOf = (nodeId: number) => ({
   nodeId,
   raftAddress: `${podNameOf(nodeId)}:${PORTS.raft}`,

@@ -8,23 +8,23 @@ import type { Quorum } from "./plan.js";
 import { replicaOf } from "./record.js";
 
 const ASK = { timeoutMs: 4_000, hedgeMs: 500 };
-/** Failures in a row before new connections. A channel keeps the address of a name, and a new Service has another. */
+/** Failures in a row before reconnecting. A channel caches a name's address, but a recreated Service has a new one. */
 const FAILURES_MAX = 4;
 const SNAPSHOT_MS = 30_000;
 
-/** The state of one Manager. */
+/** The position of one Manager's state in the log, and access to its snapshot. */
 export interface Holding {
   readonly clusterId?: string | undefined;
   readonly epoch: number;
   readonly index: number;
-  /** Changes with the hosts, the MUXes and the feature level. */
+  /** Fingerprint of the hosts, the MUXes and the feature level. A change causes a backup. */
   readonly outline: string;
   /** Resolves with a snapshot file, compressed. */
   download(): Promise<Buffer>;
 }
 
 export interface Site {
-  /** Asks these Managers from now on. Resolves with null if no majority confirms the answer. */
+  /** Reads the Raft membership from these Managers, which later calls also use. Null: no majority confirms it. */
   quorum(ids: readonly number[]): Promise<Quorum | null>;
   add(id: number): Promise<unknown>;
   promote(id: number, replacing: number | null): Promise<unknown>;
@@ -100,7 +100,7 @@ function snapshotAt(client: ObjectClient, endpoint: string): Promise<Buffer> {
     const late = new AnantaError("DEADLINE_EXCEEDED", `${endpoint} has not sent its snapshot in time`);
     const timer = client.clock.setTimer(SNAPSHOT_MS, () => stream.end(late));
     stream.listen({
-      message: ({ data }) => void parts.push(Buffer.from(data)), // a copy, because the bytes are used again
+      message: ({ data }) => void parts.push(Buffer.from(data)), // a copy, because the stream reuses the buffer
       closed: (error) => {
         timer.cancel();
         if (error === null) resolve(Buffer.concat(parts));

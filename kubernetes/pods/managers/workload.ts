@@ -1,10 +1,10 @@
 /**
- * The pods, Services and claims of the Managers at one moment, and the writes that make them match the record. Read it
- * after the record: a pod that is missing then has really gone.
+ * The pods, Services and PVCs of the Managers at one moment, and the writes that make them match the record. Read them
+ * after the record: a pod that is missing then has really been deleted.
  *
  * (W1) No Manager of a new epoch starts while the pods of a former one may have a majority.
- * (W2) The StatefulSet of release 0.3.0 hands over its pods one at a time, the last one first. Their claims stay.
- * (W3) The claims of a former epoch stay until the new one has served.
+ * (W2) The StatefulSet of release 0.3.0 is scaled down one pod at a time, and the keeper recreates each. The PVCs stay.
+ * (W3) The PVCs of a former epoch stay until a majority of the new epoch has answered.
  */
 import type { Resource } from "../../api/reflector.js";
 import { nodeIdOf } from "../identities.js";
@@ -39,7 +39,7 @@ export interface Workload {
   readonly namespace: Namespace;
   readonly nodes: Nodes;
   readonly template: PodTemplate;
-  /** These three are by node id. */
+  /** `pods`, `services` and `claims` are keyed by Raft node id. */
   readonly pods: ReadonlyMap<number, OwnPod>;
   readonly services: ReadonlyMap<number, Resource>;
   readonly claims: ReadonlyMap<number, Claim>;
@@ -78,7 +78,7 @@ function mayRun({ pods, nodes }: Workload, id: number): boolean {
   return pod !== undefined && !hasEnded(pod) && nodes.has(pod.spec.nodeName ?? "");
 }
 
-/** (W1) */
+/** (W1) True if no former epoch can still have a majority of running pods. */
 export const mayStart = (workload: Workload, { former }: ManagerRecord): boolean =>
   !former.some((voters) => hasMajority(voters, (id) => mayRun(workload, id)));
 
@@ -97,7 +97,7 @@ export function observe(
   const node = pod?.spec.nodeName ?? null;
   const isThere = pod !== undefined && !isDeleted(pod) && mayRun(workload, member.id);
   const hasVolume = claim !== undefined && claim.status?.phase !== "Lost" && (isThere || !isDeleted(claim));
-  // The StatefulSet takes a moment to delete the pod.
+  // After a scale-down, the StatefulSet's pod still exists for a moment, and must not count as ready.
   const isHandedOver = member.id > workload.statefulIds && pod?.metadata.ownerReferences?.[0]?.kind === "StatefulSet";
   const hadDisk = member.disk !== null || member.start === "adopt";
   return {
@@ -125,7 +125,7 @@ export async function restart(workload: Workload, id: number): Promise<void> {
 const shrinkStatefulSet = ({ namespace, statefulIds }: Workload): Promise<void> =>
   namespace.patch("statefulsets", WORKLOAD, { spec: { replicas: statefulIds - 1 } });
 
-/** The budget counts all pods, so it changes after deletions and before creations. */
+/** Makes the resources match the record. The budget counts all pods, so it is set after deletions, before creations. */
 export async function converge(workload: Workload, situation: Situation, storage: Storage): Promise<void> {
   const { namespace, nodes, template, pods, services, claims, statefulIds } = workload;
   const { record, members } = situation;
@@ -146,7 +146,7 @@ export async function converge(workload: Workload, situation: Situation, storage
 
 async function deleteFormer(workload: Workload, { members, nextId, hasServed }: ManagerRecord): Promise<void> {
   const { namespace, pods, services, claims, statefulIds } = workload;
-  // A higher id is of a newer record, which another keeper has written.
+  // An id from `nextId` on belongs to a newer record, which another keeper has written.
   const isFormer = (id: number): boolean => id < nextId && !members.some((one) => one.id === id);
   if (statefulIds > 0 && isFormer(statefulIds)) await shrinkStatefulSet(workload);
   const kinds = [
