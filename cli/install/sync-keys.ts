@@ -65,7 +65,8 @@ async function untilTurn({ site, processes, say }: Dependencies): Promise<void> 
 }
 
 async function keepInStep(deps: Dependencies, record: ServerRecord): Promise<ExitCode> {
-  // The folders are synchronized last, because systemd ignores changes of the watched files while this command runs.
+  // A path unit starts this command when the server's keys change, but not while it runs. So the copy to the roles'
+  // folders comes last, and misses as few changes as possible.
   const tell = (): Promise<string> => deps.site.separateKeys({ done: true });
   const told = await tell().catch(() => null);
   await deps.site.syncFolders(record);

@@ -304,7 +304,7 @@ function* applyBatch(state: State, batch: CommandBatch, index: LogIndex): Genera
       settleActive(state, id, index);
       yield;
     }
-  // Once for all commands: hosts that register together mostly have members in the same pools.
+  // Pools are updated once for all commands, because hosts that register together mostly share their pools.
   yield* settling(state, index);
   const ended = state.snat.takeEnded();
   forgetUnusedDips(state, nextDipId, ended);

@@ -198,7 +198,7 @@ export class DipSelector {
     let entry = flows.find(hash, header, vipId, ports, protocol);
     if (entry !== NOT_FOUND && !isFirst && flows.has(entry, CLOSED) && rules.counts(rule)) {
       this.#recoverSuccessor(entry, vipId, ports, now);
-      if (!flows.isLive(entry)) entry = NOT_FOUND; // the quota was full
+      if (!flows.isLive(entry)) entry = NOT_FOUND; // the flow table had no room for the successor
     }
     if (entry !== NOT_FOUND && !isFirst) {
       const ofReset = isTcp ? this.#handshakes.memberOfReset(entry, header, this.#sequence(batch)) : NOT_FOUND;

@@ -19,7 +19,7 @@ import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { PoolObject, VipObject } from "../objects.js";
 
-/** Member sets that MUXes use after the next activation, and now. Agents must know both before MUXes do. */
+/** Member sets that MUXes use once the pool's newest spec is released to them, and now. Agents need both first. */
 export function servingSets(sources: ItemSources, pool: PoolObject): readonly MemberTable[] {
   const setOf = (spec: BackendPoolSpec): MemberTable => {
     const item = poolItem(sources, pool, spec);
