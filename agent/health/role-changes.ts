@@ -10,7 +10,8 @@
  * (C3) The term's active member is "pending" during its promotion and demotion. Neither Managers nor MUXes replace a
  *      pending member, so its `demote` ends before the successor's `promote` begins.
  * (C4) After a failed command, the member is reported as down for a back-off time. So is a `coldStandby` member whose
- *      check fails while it is active, because no check can tell when its stopped service would work again.
+ *      check fails while it is active, because no check can tell when its stopped service would work again. The
+ *      back-off counts from the end of `demote`, because the member cannot be replaced before that (C3).
  * (C5) A service that recovers from a failed check has probably restarted, so its command runs again.
  */
 import type { DipId } from "../../lib/core/brands.js";
@@ -80,7 +81,7 @@ export class RoleChanges {
   /** Time in ms at which the running command, or the wait for the check after `promote`, times out. */
   #deadlineMs = 0;
   #recheckMs = 0;
-  #fault: { readonly reason: string; readonly untilMs: number } | null = null;
+  #fault: { readonly reason: string; readonly pauseMs: number; untilMs: number } | null = null;
   #pauseMs = PAUSE_MS.first;
   #servingSinceMs = 0;
   /** (C5) State of the service according to its check. A failure right after a command counts as "restarting". */
@@ -224,7 +225,10 @@ export class RoleChanges {
 
   #ended(role: Role, { isOk, reason }: CommandResult): void {
     this.#tried = { ...role, isOk };
-    if (role.role === "standby") this.#mayHoldRole = false;
+    if (role.role === "standby" && this.#mayHoldRole) {
+      this.#mayHoldRole = false;
+      if (this.#fault !== null) this.#fault.untilMs = this.#nowMs + this.#fault.pauseMs; // (C4)
+    }
     if (this.#service === "passed") this.#service = "restarting";
     this.#quietUntilMs = this.#isRepeating ? this.#nowMs + RESTART_MS : 0;
     this.#isRepeating = false;
@@ -237,7 +241,7 @@ export class RoleChanges {
   #fail(reason: string): void {
     this.isServing = this.#isStarting = false;
     if (this.#nowMs < (this.#fault?.untilMs ?? 0)) return;
-    this.#fault = { reason, untilMs: this.#nowMs + this.#pauseMs };
+    this.#fault = { reason, pauseMs: this.#pauseMs, untilMs: this.#nowMs + this.#pauseMs };
     this.#pauseMs = Math.min(PAUSE_MS.max, this.#pauseMs * 2);
   }
 }

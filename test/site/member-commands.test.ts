@@ -99,6 +99,14 @@ describe.each(["available", "fenced"])("in a pool that is %s", (promise) => {
     await made.dbs.site.advance(6_000);
     expect((await made.dbs.ananta("pool health db")).code).toBe(0);
   });
+
+  it("a member whose promotion fails is replaced after a slow demotion, too", async () => {
+    await start(promise);
+    made.behaviour.set("2 up", { ms: 100, error: "disk is outdated" }).set("2 down", { ms: 8_000 });
+    await made.dbs.ananta("pool switch db host-2 --timeout 2s");
+    await expectServing(1, 9_000);
+    expect(made.takeRuns(2)).toEqual(["2 up", "2 down for nobody", `2 down for ${DIPS[0]}`]);
+  });
 });
 
 it("a demotion that hangs delays the promotion until its timeout, and is repeated", async () => {
@@ -278,6 +286,15 @@ describe("cold standbys", () => {
     expect(await health()).toMatch(
       /host-1 +down +its check failed while it was active: connection refused.*\n.*host-2 +down +its check fails after/,
     );
+  });
+
+  it.each([{ ms: 8_000 }, { ms: 8_000, error: "killed" }])("take over after a slow demotion: %j", async (demotion) => {
+    await start("available", true);
+    made.behaviour.set("1 down", demotion);
+    made.dbs.db(1).stop();
+    await expectServing(2, 12_000);
+    expect(made.takeRuns(1)).not.toContain("1 up");
+    expect(await health()).toMatch(/host-1 +down +its check failed while it was active/);
   });
 
   it("start the service again after a boot, but not if a successor serves", async () => {
