@@ -21,6 +21,8 @@ export interface CarrierPath {
 }
 
 export interface HealthCheckHost {
+  /** `answered`: number of the MUXes' host probes that this process has answered. */
+  hostProbes?(): { readonly answered: number };
   /** Changes whenever the result of `healthChecks` changes. */
   healthChecksVersion(): number;
   healthChecks(): readonly HealthCheckItem[];

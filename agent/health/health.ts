@@ -281,7 +281,7 @@ export class Health {
 
   /** Call it before reporting verdicts, because a member's role may override its verdict. */
   #followRoles(nowMs: number): void {
-    this.roles.follow(nowMs, this.hasBooted && !this.#hasView);
+    this.roles.follow(nowMs, this.#hasView || (this.#options.host.hostProbes?.().answered ?? 0) > 0);
   }
 
   #report(nowMs: number): void {

@@ -11,8 +11,11 @@ import type { StartHostCommand } from "./commands.js";
 import { type HealthMonitor, keyOf, type MemberName } from "./monitor.js";
 import { type CommandResult, type Role, RoleChanges, type RoleFacts } from "./role-changes.js";
 
-/** Time in ms after a reboot without promotions. If the persisted term is outdated, MUXes report that in this time. */
-const BOOT_WAIT_MS = 5_000;
+/**
+ * Time in ms from the first contact with a MUX or Manager until a promotion in a persisted term. If that term is
+ * outdated, they report the later one in this time.
+ */
+const STORED_TERM_WAIT_MS = 5_000;
 /** Time in ms beyond the timeout of `demote` after which a host ends a handover itself: the Managers must be down. */
 const HANDOVER_MARGIN_MS = 10_000;
 /** Number of command runs per member that each report repeats. A long Manager outage loses older ones. */
@@ -35,8 +38,8 @@ interface Member {
   gate: CommandGate;
   readonly changes: RoleChanges;
   readonly runs: EndedRun[];
-  /** Time in ms before which the member is not promoted. */
-  readonly notBeforeMs: number;
+  /** Epoch of the term that was read from disk; -1: the member's gate came from the Managers. */
+  readonly storedEpoch: number;
   /** Epoch of the handover that is under way, and the time in ms at which this host learnt of it. */
   handover: { readonly epoch: number; sinceMs: number } | null;
   cancel?: () => void;
@@ -47,7 +50,10 @@ export class MemberRoles {
   runCount = 0;
   readonly #options: MemberRolesOptions;
   readonly #members = new Map<string, Member>();
-  #inherited = new Map<string, Role>();
+  /** Roles from `inherit`. Null except while the persisted rules are being applied. */
+  #inherited: ReadonlyMap<string, Role> | null = null;
+  /** Time in ms of the first contact with a MUX or Manager. */
+  #contactMs = Infinity;
   #gatesVersion = 0;
   #nowMs = 0;
 
@@ -94,17 +100,20 @@ export class MemberRoles {
   }
 
   skip(ms: number): void {
+    this.#contactMs += ms;
     for (const { changes, handover } of this.#members.values()) {
       changes.skip(ms);
       if (handover !== null) handover.sinceMs += ms;
     }
   }
 
-  /** Advances the role changes of all members. `isAfterBoot`: no view has arrived since the server rebooted. */
-  follow(nowMs: number, isAfterBoot: boolean): void {
+  /** Advances the role changes of all members. `hasContact`: a MUX or Manager has reached this process. */
+  follow(nowMs: number, hasContact: boolean): void {
     const { gates, monitor } = this.#options;
     this.#nowMs = nowMs;
-    if (gates.version !== this.#gatesVersion) this.#followGates(isAfterBoot ? nowMs + BOOT_WAIT_MS : nowMs);
+    if (hasContact) this.#contactMs = Math.min(this.#contactMs, nowMs);
+    if (gates.version !== this.#gatesVersion) this.#followGates();
+    this.#inherited = null;
     for (const member of this.#members.values()) {
       const { gate, changes } = member;
       this.#followHandover(member);
@@ -119,7 +128,7 @@ export class MemberRoles {
     for (const { cancel } of this.#members.values()) cancel?.();
   }
 
-  #followGates(notBeforeMs: number): void {
+  #followGates(): void {
     const { gates, monitor } = this.#options;
     this.#gatesVersion = gates.version;
     const wanted = new Map(gates.all.flatMap((gate) => (hasCommands(gate) ? [[keyOf(gate), gate] as const] : [])));
@@ -131,23 +140,23 @@ export class MemberRoles {
     }
     for (const [key, gate] of wanted) {
       const known = this.#members.get(key);
-      if (known === undefined) this.#members.set(key, this.#newMember(gate, notBeforeMs));
+      if (known === undefined) this.#members.set(key, this.#newMember(gate));
       else known.gate = gate;
     }
-    this.#inherited.clear();
   }
 
-  #newMember(gate: CommandGate, notBeforeMs: number): Member {
+  #newMember(gate: CommandGate): Member {
     const { gates, monitor } = this.#options;
     const changes = new RoleChanges(
       {
         start: (name, role, ended) => this.#start(member, name, role, ended),
         recheck: () => monitor.recheck(gate, this.#nowMs),
       },
-      this.#inherited.get(keyOf(gate)) ?? null,
+      this.#inherited?.get(keyOf(gate)) ?? null,
       gates.isPromoted(gate.poolId, gate.dipId),
     );
-    const member: Member = { gate, changes, runs: [], notBeforeMs, handover: null };
+    const storedEpoch = this.#inherited === null ? -1 : gates.termOf(gate).epoch;
+    const member: Member = { gate, changes, runs: [], storedEpoch, handover: null };
     return member;
   }
 
@@ -168,10 +177,12 @@ export class MemberRoles {
     return this.#options.gates.termOf(gate).dipId === gate.dipId && gate.commands.members.some(isOf(gate.dipId));
   }
 
-  #factsOf({ gate, notBeforeMs }: Member): RoleFacts {
+  #factsOf({ gate, storedEpoch }: Member): RoleFacts {
     const { gates, monitor } = this.#options;
     const { epoch, dipId: activeId, waiting } = gates.termOf(gate);
-    const isCurrent = gate.active.fenced ? this.#nowMs < gates.leaseEndMs(gate.poolId) : this.#nowMs >= notBeforeMs;
+    const isCurrent = gate.active.fenced
+      ? this.#nowMs < gates.leaseEndMs(gate.poolId)
+      : epoch !== storedEpoch || this.#nowMs - this.#contactMs >= STORED_TERM_WAIT_MS;
     const [isNamed, mayPromote] = [this.#isNamed(gate), isCurrent && waiting !== true];
     return { commands: gate.commands, epoch, activeId, isNamed, mayPromote, check: monitor.resultOf(gate) };
   }

@@ -313,6 +313,57 @@ describe("cold standbys", () => {
   });
 });
 
+describe("an agent that starts with a stored term", () => {
+  it("does not repeat an interrupted promotion if a successor serves", async () => {
+    await start("available", true);
+    made.dbs.killManagers();
+    await made.dbs.site.advance(15_000);
+    made.behaviour.set("2 up", { ms: 20_000 });
+    made.dbs.db(1).stop();
+    await made.dbs.site.advance(4_000);
+    made.dbs.site.killAgent(2);
+    await expectServing(1, 15_000);
+    expect(made.takeRuns(2)).toEqual(["2 up"]);
+    await made.dbs.site.restartAgent(2);
+    await made.dbs.site.advance(10_000);
+    expect(made.takeRuns(2)).toEqual([`2 down for ${DIPS[0]}`]);
+  });
+
+  it.each(["stalls", "has no link"])("does not promote while it %s after a boot", async (fault) => {
+    await start("available", true);
+    const { site } = made.dbs;
+    made.dbs.killManagers();
+    site.killHost(1);
+    await expectServing(2, 25_000);
+    made.takeRuns();
+    await site.bootHost(1);
+    if (fault === "stalls") site.world.pause("host-1");
+    else site.world.cut("host-1", "fabric");
+    await site.advance(10_000);
+    if (fault === "stalls") site.world.resume("host-1");
+    else site.world.heal();
+    await site.advance(10_000);
+    expect(made.takeRuns(1)).toEqual([`1 down for ${DIPS[1]}`]);
+  });
+
+  it("promotes after a boot without Managers, if no successor serves", async () => {
+    await start("available", true);
+    made.dbs.killManagers();
+    made.dbs.db(1).stop();
+    made.dbs.promote(0);
+    await made.dbs.site.bootHost(1);
+    await expectServing(1, 8_000);
+  });
+
+  it("promotes at once in a later term", async () => {
+    await start("available");
+    await made.dbs.site.restartAgent(2);
+    await made.dbs.site.advance(1_000);
+    expect((await made.dbs.ananta("pool switch db host-2")).code).toBe(0);
+    expect(gapMs(1, 2)).toBeLessThan(600);
+  });
+});
+
 it("a host that lacks the command says so", async () => {
   await begin();
   await made.expose("available", { promote: "unknown" });
