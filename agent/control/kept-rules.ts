@@ -8,8 +8,8 @@
  * (K2) The rules may be outdated. MUXes send only packets that match their own, newer rules, and the first view
  *      corrects the differences.
  * (K3) A record that is damaged, of another cluster or in an unknown format is not used, which is logged.
- * (K4) The host's key is written only if a rule dispatches connections, which needs signed messages to the MUXes.
- *      Without its key the host accepts no FastPath messages until the first view.
+ * (K4) The host's key is written only if it must sign messages to the MUXes: for dispatched connections, sticky clients
+ *      and `sendFirst`. Without its key the host accepts no FastPath messages until the first view.
  * (K5) The record also has the active members that MUXes chose without Managers, and the boot id of the server. Another
  *      boot id shows the next agent that nothing is known about the health of its backends.
  */
@@ -118,8 +118,7 @@ export class KeptRules {
 
   async #write({ items, ...facts }: ReturnType<Content>): Promise<void> {
     const rules = [...items].filter(({ kind }) => kind !== "range"); // (K1)
-    const needsKey = rules.some((item) => item.kind === "rule" && item.dispatch !== undefined);
-    const kept = needsKey ? rules : rules.map(withoutKey); // (K4)
+    const kept = rules.some(needsKey) ? rules : rules.map(withoutKey); // (K4)
     try {
       await this.#store.put(
         KEY,
@@ -130,6 +129,12 @@ export class KeptRules {
       this.#log.error("the host's rules cannot be written to disk", { reason: AnantaError.from(caught).message });
     }
   }
+}
+
+/** True if the item makes the host send signed messages (K4). */
+function needsKey(item: HostItem): boolean {
+  if (item.kind === "endpoint") return item.sendFirst === true;
+  return item.kind === "rule" && (item.dispatch ?? item.affinitySeconds) !== undefined;
 }
 
 /** Returns the item without its key (K4). */

@@ -148,14 +148,17 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
   });
 
   it.each([
-    ["stores no key on disk if no rule dispatches connections", {}, undefined],
-    ["has its key again if a rule dispatches connections", { dispatch: { redispatch: true } }, KEY],
-  ] as const)("%s", async (title, fields, keptKey) => {
+    ["stores no key on disk if no rule needs signed messages", {}, {}, undefined],
+    ["has its key again if a rule dispatches connections", { dispatch: { redispatch: true } }, {}, KEY],
+    ["has its key again if a rule has sticky clients", { distribution: "clientIp", affinitySeconds: 600 }, {}, KEY],
+    ["has its key again if a backend may send first", {}, { sendFirst: true }, KEY],
+  ] as const)("%s", async (title, fields, ofEndpoint, keptKey) => {
     const { setup } = await servingHost(title);
     const { world, cluster, agent } = setup;
     const dip = [...agent.dataplane.tables.items()].find((item) => item.kind === "dip")!;
     const rule = { kind: "rule", poolId: 1 as PoolId, vipId: 1 as VipId, vip: VIP, port: 80, ...fields } as const;
-    for (const item of [rule, { ...dip, fastpathKey: KEY }])
+    const endpoint = [...agent.dataplane.tables.items()].find((item) => item.kind === "endpoint")!;
+    for (const item of [rule, { ...endpoint, protocol: 17, ...ofEndpoint } as const, { ...dip, fastpathKey: KEY }])
       cluster.commit(cluster.hosts.get("host-1")!, { op: "upsert", item });
     const key = (items: Iterable<HostItem>): Uint8Array | undefined =>
       [...items].find((item) => item.kind === "dip")?.fastpathKey;
