@@ -116,6 +116,18 @@ it.each([
   expect(backend.health.states()).toMatchObject([{ verdict }]);
 });
 
+it.each([
+  ["role:master", "healthy"],
+  ["role:slave", 'the answer lacks "role:master"'],
+])("a Redis check judges the first 16 KB of a longer INFO: %s", (role, state) => {
+  const backend = new CheckedBackend(
+    healthCheckItem({ protocol: "redis", expectText: "role:master", unhealthyThreshold: 1 }),
+  );
+  backend.vm.listen(8_080 as Port, answering(`$17000\r\n${role.padEnd(17_000)}\r\n`));
+  backend.run(4);
+  expect(backend.state).toBe(state);
+});
+
 describe("a TCP check", () => {
   it("distinguishes a listener, a closed port and a silent backend", () => {
     const backend = new CheckedBackend(healthCheckItem());
