@@ -200,6 +200,7 @@ export class Health {
 
   /** Reports changes, and appends the answers to received packets to `out`. */
   settle(nowMs: number, out: PacketBatch): void {
+    this.#skipOwnDelay(nowMs); // the report lets commands of members time out
     this.#report(nowMs);
     this.#flush(nowMs, out);
   }

@@ -1,6 +1,7 @@
 /** A Host Agent that stalls during a health check does not count that time against the backend. */
 import { expect, test } from "vitest";
-import { Health } from "../../../agent/health/health.js";
+import { MemberGates } from "../../../agent/dataplane/tables/member-gates.js";
+import { Health, type HealthOptions } from "../../../agent/health/health.js";
 import type { HealthCheckOutcome } from "../../../agent/health/monitor.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
@@ -11,7 +12,7 @@ import { SEED } from "../../packet/packet-kit.js";
 import { healthCheckItem } from "./check-kit.js";
 
 /** Starts a check with a timeout of 2 s that nobody answers, and lets the agent stall for a minute. */
-function afterStall(fields: Partial<HealthCheckItem>) {
+function afterStall(fields: Partial<HealthCheckItem>, options: Partial<HealthOptions> = {}) {
   const commands: ((outcome: HealthCheckOutcome) => void)[] = [];
   const health = new Health({
     random: createRandom(SEED),
@@ -33,6 +34,7 @@ function afterStall(fields: Partial<HealthCheckItem>) {
       portChecked: () => undefined,
       processFromHost: () => undefined,
     },
+    ...options,
   });
   health.viewArrived();
   let nowMs = 0;
@@ -42,7 +44,7 @@ function afterStall(fields: Partial<HealthCheckItem>) {
   };
   verdictsAfter(40);
   nowMs += 60_000;
-  return { commands, verdictsAfter };
+  return { commands, verdictsAfter, settle: () => health.settle(nowMs, new PacketBatch({ packets: 16 })) };
 }
 
 test.each(["tcp", "http", "udp", "command"] as const)(
@@ -58,6 +60,22 @@ test("the result of a command that has ended meanwhile counts", () => {
   verdictsAfter(20);
   commands[0]!({ ok: true });
   expect(verdictsAfter(20)).toEqual([true]);
+});
+
+test("a promotion keeps the rest of its time, also if a packet is read before the next tick", () => {
+  const { poolId, dipId } = healthCheckItem();
+  const members = [{ dipId, address: "10.0.0.1" as IpAddress, port: 0 }];
+  const commands = { promote: "up", coldStandby: true, timeoutSeconds: 2, port: 0, members } as const;
+  const gates = new MemberGates();
+  gates.put({ kind: "gate", poolId, dipId, active: { epoch: 1, dipId }, commands });
+  let hasExpired = false;
+  const startMemberCommand = () => ({ cancel: () => undefined, expire: () => void (hasExpired = true) });
+  const { settle, verdictsAfter } = afterStall({}, { gates, startMemberCommand });
+  settle();
+  verdictsAfter(1_700);
+  expect(hasExpired).toBe(false);
+  verdictsAfter(400);
+  expect(hasExpired).toBe(true);
 });
 
 test("a UDP port does not count as open before its refusal can have been read", () => {
