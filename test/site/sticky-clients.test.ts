@@ -164,6 +164,23 @@ describe("a sticky client", () => {
     expect(entries()).toEqual([300, 300]);
   });
 
+  it("lets its agent become idle if the affinity ends during a report of all clients", async () => {
+    await startShop(hosts, "tcp/7000 -> shop:7000");
+    const { site } = made;
+    fillTables(3_000);
+    await site.restartAgent(1);
+    await site.advance(3_500);
+    const agent = site.agents.at(-1)!;
+    const { dataplane } = agent;
+    expect(dataplane.needsTicks()).toBe(false);
+    await site.world.runUntil(() => dataplane.needsTicks(), 5_000, "the next report");
+    // A change through the Managers would arrive too late.
+    const items = [...dataplane.tables.items()].filter(({ kind }) => kind !== "rule");
+    expect(dataplane.tables.apply({ kind: "snapshot", items }, agent.status().inForce.index)).toBe("in-force");
+    await site.advance(1_000);
+    expect(dataplane.needsTicks()).toBe(false);
+  });
+
   it("moves after its time without a new connection, and not before", async () => {
     await startShop(hosts, "tcp/7000 -> shop:7000", {}, { affinitySeconds: 20 });
     const before = await overTcp();

@@ -188,6 +188,7 @@ export class StickyClients {
       this.#byEndpoint.set(endpoints.find(vip, protocol, port, dipId), { member, rule });
     }
     for (const [name, member] of former) if (!this.#members.has(name)) this.#forget(member);
+    if (this.#members.size === 0) this.#all.steps = null; // `tick` would not finish the report
   }
 
   tick(nowMs: number, out: PacketBatch): void {
