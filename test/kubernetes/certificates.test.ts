@@ -57,14 +57,14 @@ test("a node that is named like the hashed name of an older one gets no certific
 });
 
 test("a pod that cannot be annotated gets its certificate, and its annotation from a later keeper", async () => {
-  const { server, namespace, advancing, startPod, keeper, startKeeper } = await siteOperatorScene();
+  const { server, namespace, advancing, startPod, siteOperator, startSiteOperator } = await siteOperatorScene();
   const marks = () => server.all(namespace.pathOf("pods")).map(({ metadata }) => metadata.annotations?.[SIGNED_BY]);
   server.breakDown((path) => path.includes("/pods/"));
   const { clusterId } = await startPod("node1");
-  keeper.abort();
+  siteOperator.abort();
   expect(marks()).toEqual([undefined]);
   server.breakDown(() => false);
-  await startKeeper();
+  await startSiteOperator();
   await advancing(() => expect(marks()).toEqual([clusterId]));
 });
 
