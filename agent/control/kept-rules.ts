@@ -35,8 +35,6 @@ export interface KeptFacts {
   readonly terms?: readonly PoolTerm[];
   /** Roles that the `commands` of pools have given their members. They are void after a reboot of the server. */
   readonly roles?: readonly KeptRole[];
-  /** Prefixes of the default routes that the server has had since its boot (`agent/io/unrouted-subnets.ts`). */
-  readonly seenDefaultRoutes?: readonly string[];
   readonly serverBootId?: string;
 }
 

@@ -97,8 +97,6 @@ export interface HostRoutesOptions {
   readonly network: HostNetwork;
   readonly clock: Clock;
   readonly log: Log;
-  /** See `PacketIo`. */
-  readonly seenDefaultRoutes: Set<string>;
   /** Called when a router has begun or ceased to answer. */
   readonly changed: () => void;
 }
@@ -155,7 +153,7 @@ export class HostRoutes {
       [ALL_ADDRESSES.ipv6, ipv6.nextHops.some(({ link }) => link.hasCarrier)],
       ...input.vipSubnets.map((subnet, at) => [subnet, toClients[at]?.length !== 0] as const),
     ]);
-    const unrouted = this.#unrouted.update(hasRoute, this.#options.seenDefaultRoutes, this.#options.clock.nowMs());
+    const unrouted = this.#unrouted.update(hasRoute, this.#options.clock.nowMs());
     const outer = this.#addTable(routes, table, new Set(links.map((link) => link.index)), input, intoServer);
     const own = view.addresses
       .filter(({ link, isGlobal }) => isGlobal && outer.has(link))

@@ -96,7 +96,6 @@ export class LinuxIo implements PacketIo {
   readonly kernel: KernelFlows | null;
   readonly kernelPorts: KernelPorts | null;
   readonly kernelSources: CarriedFlows;
-  readonly seenDefaultRoutes = new Set<string>();
   cutsSegments = false;
   mtuBytes: number;
   /** Why the agent cannot serve; null: it can. */
@@ -169,8 +168,7 @@ export class LinuxIo implements PacketIo {
       const served = this.#interfaces.atIndex(index);
       return served?.side === "wire" ? null : served?.dips; // programs of older agents log the uplink's index
     });
-    const { seenDefaultRoutes } = this;
-    this.#routes = new HostRoutes({ config, network, clock, log, seenDefaultRoutes, changed: () => this.#checkSoon() });
+    this.#routes = new HostRoutes({ config, network, clock, log, changed: () => this.#checkSoon() });
     this.#routeMaps = new HostRouteMaps(programs.maps);
     this.#wire = new WirePort(
       () => clock.nowMs(),

@@ -4,7 +4,7 @@
  *
  * (N1) Only the server's own routes and link states count. A dead router affects all hosts, but each detects it at a
  *      different time, which would move flows needlessly.
- * (N2) A default route counts only if the server has had one since its boot. Many sites need none.
+ * (N2) A default route counts only once the host has had one. Many sites need none.
  * (N3) A route that has worked must be missing for `GRACE_MS`, because network managers replace routes in two steps.
  */
 
@@ -12,22 +12,17 @@
 export const GRACE_MS = 1_000;
 
 export class UnroutedSubnets {
-  /** Time in ms at which each prefix lost its route. Infinity: it has a route. -Infinity: none since the start. */
+  /** Time in ms at which each prefix lost its route. Infinity: it has a route. -Infinity: it never had one. */
   #lostAtMs: ReadonlyMap<string, number> = new Map();
 
-  /**
-   * Returns the prefixes to report. `hasRoute`: for the subnets with VIPs, and for the prefixes of length 0. Those of
-   * the latter that have a route are added to `seenDefaultRoutes`.
-   */
-  update(hasRoute: ReadonlyMap<string, boolean>, seenDefaultRoutes: Set<string>, nowMs: number): readonly string[] {
+  /** `hasRoute`: for the subnets with VIPs, and for the prefixes of length 0. Returns the prefixes to report. */
+  update(hasRoute: ReadonlyMap<string, boolean>, nowMs: number): readonly string[] {
     const before = this.#lostAtMs;
     const lostAtMs = new Map<string, number>();
     for (const [prefix, isRouted] of hasRoute) {
-      const isDefault = prefix.endsWith("/0");
-      if (isRouted && isDefault) seenDefaultRoutes.add(prefix);
       if (isRouted) lostAtMs.set(prefix, Infinity);
       else if (before.has(prefix)) lostAtMs.set(prefix, Math.min(before.get(prefix)!, nowMs));
-      else if (!isDefault || seenDefaultRoutes.has(prefix)) lostAtMs.set(prefix, -Infinity); // (N2)
+      else if (!prefix.endsWith("/0")) lostAtMs.set(prefix, -Infinity); // (N2)
     }
     this.#lostAtMs = lostAtMs;
     return [...lostAtMs].flatMap(([prefix, atMs]) => (nowMs - atMs >= GRACE_MS ? prefix : [])); // (N3)

@@ -18,18 +18,11 @@ describe.skipIf(!isRoot)(`a host reports the networks that it cannot reach (${ne
   const env = createNodeEnv({ name: "routes", logLevel: "error", insecure: true });
 
   /** Returns a function that lets time pass, and gives the report. */
-  function host(vipSubnets = DMZ, seenDefaultRoutes = new Set<string>()): (passedMs?: number) => readonly string[] {
+  function host(vipSubnets = DMZ): (passedMs?: number) => readonly string[] {
     let nowMs = 0;
     const network = HostNetwork.shared;
     const clock = Object.assign(Object.create(env.clock) as typeof env.clock, { nowMs: () => nowMs });
-    const routes = new HostRoutes({
-      config: {},
-      network,
-      clock,
-      log: env.log,
-      seenDefaultRoutes,
-      changed: () => undefined,
-    });
+    const routes = new HostRoutes({ config: {}, network, clock, log: env.log, changed: () => undefined });
     const input = { backendInterfaces: new Set<number>(), locators: [], muxes: [], served: [], serverNics: [] };
     return (passedMs = 10_000) => {
       nowMs += passedMs;
@@ -58,12 +51,10 @@ describe.skipIf(!isRoot)(`a host reports the networks that it cannot reach (${ne
     ["an address is removed", "ip addr del fd00:30::21/64 dev eth1", ADDRESSES, [DMZ[1]]],
     ["the default route is gone", "ip route del default", DEFAULT, ["0.0.0.0/0"]],
   ])("while %s", async (_, fault, repair, expected) => {
-    const seenDefaultRoutes = new Set<string>();
-    const report = host(DMZ, seenDefaultRoutes);
+    const report = host();
     await eventually(() => expect(report()).toEqual([]));
     sh(fault);
     await eventually(() => expect(report()).toEqual(expected));
-    expect.soft(host(DMZ, seenDefaultRoutes)(), "the first report of a restarted agent").toEqual(expected);
     sh(repair);
     await eventually(() => expect(report()).toEqual([]));
   });

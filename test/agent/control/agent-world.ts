@@ -1,10 +1,8 @@
 /** Managers and Host Agents on virtual time. */
 import { createAgent, type Agent } from "../../../agent/agent.js";
 import { agentConfig, type AgentTimings } from "../../../agent/config.js";
-import { HostFabricIo } from "../../../agent/io/host-fabric-io.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import type { AnantaError } from "../../../lib/core/errors.js";
-import { given } from "../../../lib/core/present.js";
 import type { Env } from "../../../lib/runtime/env.js";
 import { CLUSTER_ID } from "../../kit/fake-managers.js";
 import { AgentCluster } from "./agent-cluster.js";
@@ -17,15 +15,12 @@ export interface MakeAgent {
   readonly name?: string;
   readonly dip?: string;
   readonly timings?: Partial<AgentTimings>;
-  readonly serverBootId?: string;
-  /** See `PacketIo`. */
-  readonly seenDefaultRoutes?: Set<string>;
 }
 
 export function makeAgent(
   env: Env,
   machine: string,
-  { name = machine, dip = "10.1.1.1", timings = {}, serverBootId, seenDefaultRoutes }: MakeAgent = {},
+  { name = machine, dip = "10.1.1.1", timings = {} }: MakeAgent = {},
 ): { agent: Agent; failures: AnantaError[] } {
   const failures: AnantaError[] = [];
   const config = agentConfig({
@@ -38,12 +33,7 @@ export function makeAgent(
     timings,
   });
   const layout = { endpoints: 1_024, outbounds: 1_024, ranges: 16_384, flows: 16_384, endedFlows: 1_024 };
-  const io =
-    seenDefaultRoutes && config.io.kind === "fabric"
-      ? Object.assign(new HostFabricIo(env.clock, env.datagrams, config.io), { seenDefaultRoutes })
-      : undefined;
-  const failed = (error: AnantaError): void => void failures.push(error);
-  return { agent: createAgent(env, config, { failed, layout, ...given({ io, serverBootId }) }), failures };
+  return { agent: createAgent(env, config, { failed: (error) => failures.push(error), layout }), failures };
 }
 
 export async function startAgent(title: string, options: MakeAgent = {}) {

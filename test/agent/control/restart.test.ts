@@ -172,21 +172,6 @@ describe("a Host Agent that restarts while no Manager can be reached", () => {
     await world.run(again.agent.stop());
   });
 
-  it.each([
-    ["remembers the default routes that its server has had", "first", ["0.0.0.0/0", "::/0"]],
-    ["forgets the default routes from before a boot", "second", []],
-  ])("%s", async (title, serverBootId, expected) => {
-    const [before, after] = [new Set(["0.0.0.0/0"]), new Set<string>()];
-    const { world } = await startAgent(title, { seenDefaultRoutes: before, serverBootId: "first" });
-    await world.advance(10_000);
-    before.add("::/0");
-    await world.advance(3_000);
-    const again = makeAgent(world.restart("host-1"), "host-1", { seenDefaultRoutes: after, serverBootId });
-    await world.run(again.agent.start());
-    expect([...after]).toEqual(expected);
-    await world.run(again.agent.stop());
-  });
-
   it("ignores stored rules of removed backends, and of another cluster", async () => {
     const { setup } = await servingHost("restart, other dips");
     const { world } = setup;
