@@ -50,7 +50,10 @@ async function refuseNameOfOther(
   parts: Parts,
   { name, about }: { readonly name: string; readonly about: string },
 ): Promise<void> {
-  const answers = await askPlaces(parts, allPlaces(parts), { list: true });
+  // An expired host would delay every start by the time that it gets to answer.
+  const expired = new Set(parts.replica.state.hosts().flatMap((host) => (host.isExpired ? host.name : [])));
+  const { muxes, hosts } = allPlaces(parts);
+  const answers = await askPlaces(parts, { muxes, hosts: hosts.filter((host) => !expired.has(host)) }, { list: true });
   const known = [...answers.values()].flatMap(({ captures }) => captures ?? []);
   if (known.some((other) => other.name === name && other.about !== about))
     throw new AnantaError("ALREADY_EXISTS", `capture "${name}" takes other packets; use another name`);
