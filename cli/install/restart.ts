@@ -34,7 +34,9 @@ export async function planRestart(
   for (const role of await wantedRoles(deps, roles)) {
     await checkSettings(deps.server, role);
     const failed = await deps.processes.failedChecks(role);
-    plan.set(role, new Set(excused?.[role] ?? failed?.keys() ?? OF_THE_ROUTER));
+    const before = [...(excused?.[role] ?? failed?.keys() ?? OF_THE_ROUTER)];
+    // The stored checks may be old. One that passes now must pass after the restart too.
+    plan.set(role, new Set(before.filter((check) => failed?.has(check) ?? true)));
   }
   return plan;
 }

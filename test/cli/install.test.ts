@@ -437,6 +437,19 @@ describe("restart", () => {
     },
   );
 
+  test("does not excuse a check that has passed since an unfinished restart", async () => {
+    const server = await after(JOIN);
+    const notReady = { manager: { leader: "none is known" } };
+    Object.assign(server, { notReady, failure: refusing("systemctl restart ananta-agent.service") });
+    expect((await server.run("restart")).code).toBe(1);
+    server.notReady = {};
+    server.failure = (change) => {
+      if (change.includes("restart ananta-manager")) server.notReady = notReady;
+      return null;
+    };
+    expect((await server.run("restart")).code).toBe(1);
+  });
+
   test("ends its own drain after a loss of power, or an agent that does not start", async () => {
     const server = Object.assign(await after(JOIN), { powerFor: 7 });
     await server.run("restart");
