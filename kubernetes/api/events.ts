@@ -15,15 +15,25 @@ interface Reference {
 /** Longest message of an Event that the API server is sure to accept. */
 const MESSAGE_MAX = 1_024;
 
-/**
- * Posts an Event for a changed condition or a notice: Normal if `status` is "True", else Warning. A failure is only
- * logged. A condition then still shows in the status, but a notice is lost.
- */
-export async function postEvent(
-  { clock, log }: ControllerEnv,
+interface Content {
+  /** "True" gives an Event of the type Normal, anything else a Warning. */
+  readonly status: string;
+  readonly reason: string;
+  readonly message: string;
+}
+
+/** As `sendEvent`, but a failure is only logged. For Events whose content also shows elsewhere, as in a status. */
+export const postEvent = (env: ControllerEnv, api: KubernetesApi, about: Reference, content: Content): Promise<void> =>
+  sendEvent(env, api, about, content).catch((caught: unknown) => {
+    env.log.warn("cannot write an Event", { resource: keyOf(about), error: messageOf(caught) });
+  });
+
+/** Posts an Event, and rejects if the API server does not take it. */
+export async function sendEvent(
+  { clock }: ControllerEnv,
   api: KubernetesApi,
   involvedObject: Reference,
-  { status, reason, message }: { readonly status: string; readonly reason: string; readonly message: string },
+  { status, reason, message }: Content,
 ): Promise<void> {
   const { namespace = "default", name } = involvedObject;
   const now = timestampOf(clock);
@@ -38,7 +48,5 @@ export async function postEvent(
     lastTimestamp: now,
     count: 1,
   };
-  await api.request("POST", `/api/v1/namespaces/${namespace}/events`, event).catch((caught: unknown) => {
-    log.warn("cannot write an Event", { resource: keyOf(involvedObject), error: messageOf(caught) });
-  });
+  await api.request("POST", `/api/v1/namespaces/${namespace}/events`, event);
 }

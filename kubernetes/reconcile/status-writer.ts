@@ -2,7 +2,7 @@
 import { isEqual } from "../../lib/core/equal.js";
 import { groupBy } from "../../lib/core/group-by.js";
 import type { KubernetesApi } from "../api/api.js";
-import { postEvent } from "../api/events.js";
+import { postEvent, sendEvent } from "../api/events.js";
 import { WriteQueue } from "../api/write-queue.js";
 import { type ControllerEnv, timestampOf } from "../pause.js";
 import type { Service } from "../translate/resources.js";
@@ -15,7 +15,7 @@ export class StatusWriter {
   readonly #queue: WriteQueue;
   /** Last report for each version of a Service. A second patch of the same version would fail with a conflict. */
   readonly #reports = new WeakMap<Service, Report>();
-  /** Notices already posted, by the Service's key. A notice that disappears and returns is posted again. */
+  /** Notices posted or queued, by the Service's key. A notice that disappears and returns is posted again. */
   readonly #told = new Map<string, { readonly uid: string; readonly messages: readonly string[] }>();
 
   constructor(env: ControllerEnv, api: KubernetesApi, conditionType: string, signal: AbortSignal) {
@@ -60,7 +60,7 @@ export class StatusWriter {
     for (const [reason, all] of groupBy(news, (notice) => notice.reason)) {
       const status = all.some(({ isWarning }) => isWarning) ? "False" : "True";
       const event = { status, reason, message: all.map(({ message }) => message).join("\n") };
-      this.#queue.set(`${key} ${event.message}`, () => postEvent(this.#env, this.#api, about, event), "last");
+      this.#queue.set(`${key} ${event.message}`, () => sendEvent(this.#env, this.#api, about, event), "last");
     }
   }
 

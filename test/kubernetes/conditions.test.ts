@@ -63,6 +63,18 @@ test("a Service follows the BGP sessions from its first status on, and names oth
   expect(said()).toMatch(/^NoNodes/);
 });
 
+test("a notice is posted when the API server takes Events again", async () => {
+  scene = await Scene.start("lost notice");
+  await scene.startController();
+  scene.api.breakDown((path) => path.endsWith("/events"));
+  await scene.site.advance(5_000);
+  await scene.create(service("web", {}, { "ananta/adresses": "203.0.113.15" }));
+  scene.api.recover();
+  await scene.site.advance(10_000);
+  const events = scene.api.all<Resource & { reason: string }>("/api/v1/events");
+  expect(events.filter(({ reason }) => reason === "UnknownAnnotation")).toHaveLength(1);
+});
+
 test("a misspelt annotation gives one Event, and the Service is served", async () => {
   scene = await startWithPods("misspelt");
   const keys = ["ananta/adresses", "ananta.dev/backends", "anatna/ip-mode", "ananta/colour", "example.com/backends"];
