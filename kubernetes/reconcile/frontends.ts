@@ -20,7 +20,7 @@ import { joinGroups, keyOfSharing, type Sharers, sharingProblem } from "../trans
 import type { Outcome } from "../translate/status.js";
 import { type Allocation, type Allocations, type Claim, problemOf, restoreFormer, tryAttempts } from "./allocation.js";
 import type { ClusterView } from "./cluster-view.js";
-import { isOfFamily, sharedVipsOf } from "./shared-vips.js";
+import { cannotLeave, formerHostsOf, isOfFamily, sharedVipsOf } from "./shared-vips.js";
 import type { SiteView, StoredVip } from "./site-view.js";
 
 /** A frontend with the groups that share its address. */
@@ -63,7 +63,8 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
     address: vipsOf(site, [name], family)[0]?.address,
   }));
   const joined = joinGroups(single, family, pools);
-  const sharedVips = sharedVipsOf(planning, joined, family);
+  const sharedVips = sharedVipsOf({ ...planning, family }, joined);
+  const formerHosts = formerHostsOf({ ...planning, family }, joined);
   const settled = new Set(sharedVips.map(({ vip }) => vip.name));
   const kept = groupBy(sharedVips, ({ recipient }) => recipient);
   const recipientOf = new Map(
@@ -72,7 +73,9 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
   // A served Service that cannot get another address stays in the frontend that keeps its Vip, as a guest.
   const hostOf = ({ services }: Sharers) =>
     services.filter((one) => stays(one) && !isTakenIn(one, family)).flatMap((one) => recipientOf.get(one) ?? [])[0];
-  const byHost = groupBy(joined, (sharers) => (kept.has(sharers) ? sharers : (hostOf(sharers) ?? sharers)));
+  const byHost = groupBy(joined, (sharers) =>
+    kept.has(sharers) ? sharers : (formerHosts.get(sharers) ?? hostOf(sharers) ?? sharers),
+  );
   return [...byHost].map(([host, all]): PlannedFrontend => {
     const groups = all.flatMap((sharers) => sharers.groups);
     const guests = all.flatMap((sharers) => (sharers === host ? [] : sharers.services.map(withoutRequest)));
@@ -87,6 +90,10 @@ function frontendsOf(planning: Planning, family: AddressFamily, staying: Staying
     const input = { family, services: [...placed, ...guests], guests, stored: shared.length > 0 ? shared : stored() };
     const frontend = translate({ ...planning, ...input });
     const problems = new Map([...staying, ...frontend.problems]);
+    for (const sharers of all)
+      for (const one of sharers.services)
+        if (formerHosts.has(sharers) || (stays(one) && recipientOf.has(one)))
+          problems.set(one.key, cannotLeave(problems.get(one.key)));
     const movers = host.services.filter((service) => leavers.includes(service) || isMoving(planning, service, family));
     return { ...frontend, problems, family, groups, movers, stored };
   });
@@ -157,6 +164,5 @@ export function outcomeOf(
   const former = vip === undefined ? formerAddress(service, family) : undefined;
   if (former === undefined) return { family, address: vip?.address ?? null, use: "served", problem: own ?? ofSite };
   const problem = own ?? (ofSite && notServed(service, former, ofSite));
-  const isTaken = planning.site.vipAt(former) !== undefined || isTakenIn(service, family);
-  return { family, address: former, use: isTaken ? "taken" : "unused", problem };
+  return { family, address: former, use: planning.site.vipAt(former) === undefined ? "unused" : "taken", problem };
 }

@@ -13,11 +13,10 @@ import { WriteQueue } from "../api/write-queue.js";
 import { type ControllerEnv, timestampOf } from "../pause.js";
 import { isSupported } from "../translate/frontend.js";
 import { groupOf } from "../translate/owner.js";
-import { servedPorts } from "../translate/placement.js";
 import { memberOf, podPoolName } from "../translate/pod-backends.js";
 import { gateType, type Pod } from "../translate/pod.js";
 import type { Service } from "../translate/resources.js";
-import { conditionOf, conditionType } from "../translate/status.js";
+import { conditionOf, conditionType, isServedIn } from "../translate/status.js";
 import type { PassInput } from "./plan.js";
 
 /** For each family that gates wait for, the UIDs of a Service's pods to which all MUXes send traffic. */
@@ -81,7 +80,7 @@ export class ReadinessGates {
     const { owner, cluster, pools, choiceOf } = this.#input;
     if (choiceOf(service).kind === "nodes") return []; // (G2)
     const isNew = conditionOf(service, conditionType(owner.loadBalancerClass)) === null;
-    const families = service.families.filter((family) => isNew || servedPorts(service, family).length > 0); // (G2)
+    const families = service.families.filter((family) => isNew || isServedIn(service, family)); // (G2)
     return families.map((family) => {
       let endpoints = cluster.endpointsOf(service, family);
       for (const port of service.ports.filter(isSupported)) {

@@ -11,8 +11,8 @@
  *      EgressAddresses, so these may name any pool.
  * (P5) If no address is free, a Service gets one that its own namespace has released and that is still in quarantine.
  * (P6) A Service gets another address than that in its status only if it asks for one. While its address cannot be
- *      served, it is not ready, and the address stays in its status, without ports. Removing or changing the sharing
- *      key of a shared address is a request for another address (`reconcile/shared-vips`).
+ *      served, it is not ready, and the address stays in its status. Removing or changing the sharing key of a shared
+ *      address is a request for another address (`reconcile/shared-vips`).
  */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
 import { type AddressPools, admits, automaticPools, poolOf } from "./address-pools.js";
@@ -130,16 +130,16 @@ export function notServed(service: Requester, address: string, { reason, message
 export const formerAddress = ({ ingress }: Pick<Requester, "ingress">, family: AddressFamily): string | undefined =>
   ingress.flatMap(({ ip = "" }) => parseIpAddress(ip) ?? []).find((ip) => familyOf(ip) === family);
 
-const entryOf = ({ ingress }: Requester, family: AddressFamily) =>
+export const entryOf = ({ ingress }: Requester, family: AddressFamily) =>
   ingress.find(({ ip }) => ip?.includes(":") === (family === "ipv6"));
 
-/** Returns the ports that the status lists as served, such as "TCP 80". */
-export const servedPorts = (service: Requester, family: AddressFamily): readonly string[] =>
+/** Returns the ports that the status lists, such as "TCP 80". They are served, or were when the address had a Vip. */
+export const listedPorts = (service: Requester, family: AddressFamily): readonly string[] =>
   (entryOf(service, family)?.ports ?? []).map(({ protocol, port }) => `${protocol} ${port}`);
 
 /** True if the status marks its address as another Service's: it has ipMode Proxy and no ports. */
 export const isTakenIn = (service: Requester, family: AddressFamily): boolean =>
-  entryOf(service, family)?.ipMode === "Proxy" && servedPorts(service, family).length === 0;
+  entryOf(service, family)?.ipMode === "Proxy" && listedPorts(service, family).length === 0;
 
 function formerPlaces(service: Requester, family: AddressFamily, addresses: Addresses): readonly Place[] {
   const address = formerAddress(service, family);

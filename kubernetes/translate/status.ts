@@ -9,7 +9,7 @@ import type { Choice } from "./backends.js";
 import { readBalancing } from "./balancing.js";
 import { isSupported } from "./frontend.js";
 import type { Notice } from "./ignored-fields.js";
-import { type Problem, requestOf } from "./placement.js";
+import { entryOf, type Problem, requestOf } from "./placement.js";
 import { ANNOTATIONS, type Condition, type Ingress, type Service, wantsEgress } from "./resources.js";
 
 /** Finalizer that release 0.3.0 added. It is removed, because after an uninstall it would block the deletion. */
@@ -20,7 +20,7 @@ export interface Outcome {
   readonly family: AddressFamily;
   /** The address for its status, also one that cannot be served (P6 in `placement.ts`). Null: it has none. */
   readonly address: string | null;
-  /** "served": a Vip and the status have the Service's ports. "taken": another Service has the address. */
+  /** "served": a Vip has the Service's ports. "taken": another Service has the address. "unused": it has no Vip. */
   readonly use: "served" | "taken" | "unused";
   readonly problem: Problem | null;
 }
@@ -80,15 +80,28 @@ export function reportOf(
   const because = choice.because ? `, because ${choice.because}` : "";
   const lack = missing ? `; no ${missing.family === "ipv4" ? "IPv4" : "IPv6"} address is available to it` : "";
   const message = `all MUXes send ${addresses.join(" and ")} ${way}${because}${lack}`;
-  // ipMode Proxy keeps kube-proxy from sending traffic for another Service's address to this Service.
-  const entries = outcomes.flatMap(({ address: ip, use }): Ingress | [] =>
-    ip === null ? [] : { ip, ipMode: use === "taken" ? "Proxy" : ipMode, ...(use === "served" && { ports }) },
-  );
+  const entries = outcomes.flatMap(({ family, address: ip, use }): Ingress | [] => {
+    if (ip === null) return [];
+    if (use === "served") return { ip, ipMode, ports };
+    // ipMode Proxy keeps kube-proxy from sending traffic for another Service's address to this Service.
+    return use === "taken" ? { ip, ipMode: "Proxy" } : unusedEntry(ip, entryOf(service, family));
+  });
   return {
     ingress: [...entries, ...further],
     condition: problem ? { status: "False", ...problem } : { status: "True", reason: "InForce", message },
   };
 }
+
+/** An entry without a Vip keeps its mode and ports, because they decide who gets the address and the ports back. */
+const unusedEntry = (ip: string, { ipMode = "VIP", ports }: Ingress = {}): Ingress => ({
+  ip,
+  ipMode,
+  ...(ports && { ports: ports.map((port) => ({ ...port, error: "NotServed" })) }),
+});
+
+/** True if the status shows a port that is served in this family. */
+export const isServedIn = (service: Service, family: AddressFamily): boolean =>
+  entryOf(service, family)?.ports?.some(({ error }) => error === undefined) === true;
 
 /** True if a PreferDualStack Service can do without this family. With egress it cannot: its pods would be blocked. */
 function isDispensable(service: Service, { family, address, problem }: Outcome): boolean {

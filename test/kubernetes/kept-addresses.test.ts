@@ -44,6 +44,18 @@ async function restart(meanwhile?: () => Promise<unknown>): Promise<void> {
   await scene.startController();
 }
 
+/** Moves the Services to an empty site. With `isLate`, a pass runs before its pool has FIRST. */
+async function rebuild(isLate: boolean): Promise<void> {
+  const services = scene.api.all(SERVICES);
+  await scene.stop();
+  scene = await Scene.start("kept", [isLate ? "2001:db8:f::7" : FIRST]);
+  await scene.create(...services);
+  await scene.startController();
+  if (isLate) await addAddress(FIRST);
+}
+
+const addAddress = (address: string) => restart(() => scene.run(prepareSite(scene.operator, [address])));
+
 test.each([
   ["192.0.2.96/29", "192.0.2.96"],
   ["192.0.2.96/29", "192.0.2.103"],
@@ -119,6 +131,45 @@ describe("a Service that only holds an address in its status", () => {
   });
 });
 
+test("a Service with the mode Proxy gets its address back before an older one that requests it", async () => {
+  await start([FIRST]);
+  const live = service(
+    "live",
+    { ports: [{ protocol: "TCP", port: 80, nodePort: 30_080 }] },
+    { "ananta/ip-mode": "Proxy" },
+  );
+  await scene.create(service("older", {}, { [ADDRESSES]: FOREIGN }), live);
+  await annotate("older", { [ADDRESSES]: FIRST });
+  await rebuild(true);
+  expect(statuses("live", "older")).toEqual([`InForce ${FIRST}`, "Refused"]);
+});
+
+test.each([
+  [null, "later"],
+  ["other", "later"],
+  [null, "at once"],
+])("a Service without an address takes none from one whose key becomes %s %s", async (value, when) => {
+  await start();
+  const key = "ananta/sharing-key";
+  await scene.create(onPort("a", 80, { [key]: "k" }));
+  const create = () => scene.create(onPort("new", 80, { [key]: "k" }));
+  if (when === "later") await create();
+  await restart(async () => {
+    if (when === "at once") await create();
+    await annotate("a", { [key]: value });
+  });
+  expect(statuses("a", "new")).toEqual([`InForce ${FIRST}`, `InForce ${SECOND}`]);
+});
+
+test("a Service whose move is refused gets the shared address back in a new site", async () => {
+  await start([FIRST]);
+  const key = { "metallb.io/allow-shared-ip": "k" };
+  await scene.create(onPort("a", 53, key), onPort("b", 80, key));
+  await annotate("a", { [ADDRESSES]: FOREIGN });
+  await rebuild(true);
+  expect([scene.statusOf("b"), await served()]).toEqual([`InForce ${FIRST}`, [`${FIRST} 53 80`]]);
+});
+
 describe.each(["ananta/sharing-key", "metallb.io/allow-shared-ip"])("with %s", (key) => {
   const edits = ["a", "b"].flatMap((name) => [null, "other"].map((value) => [name, value] as const));
   const split = (name: string) => (name === "a" ? [`${FIRST} 80`, `${SECOND} 53`] : [`${FIRST} 53`, `${SECOND} 80`]);
@@ -149,6 +200,33 @@ describe.each(["ananta/sharing-key", "metallb.io/allow-shared-ip"])("with %s", (
     expect(scene.statusOf("a")).toBe(`SharingConflict ${FIRST}`);
     await annotate("a", { [key]: null });
     expect(statuses("a", "b")).toEqual([`InForce ${SECOND}`, `InForce ${FIRST}`]);
+  });
+
+  test("a Service that is left out and drops its key gets an address as soon as one is free", async () => {
+    await share([FIRST]);
+    await scene.patch("a", { spec: { ports: [{ protocol: "TCP", port: 80 }] } });
+    await annotate("a", { [key]: null });
+    await addAddress(SECOND);
+    expect(statuses("a", "b")).toEqual([`InForce ${SECOND}`, `InForce ${FIRST}`]);
+  });
+
+  test("a Service that is left out does not take the port in a new site", async () => {
+    await share([FIRST]);
+    await scene.patch("a", { spec: { ports: [{ protocol: "TCP", port: 80 }] } });
+    await rebuild(true);
+    expect(statuses("a", "b")).toEqual([`SharingConflict ${FIRST}`, `InForce ${FIRST}`]);
+  });
+
+  test.each([
+    ["a", "other", true],
+    ["b", null, false],
+  ])("%s, whose key is %s, waits at the shared address also in a new site", async (name, value, isLate) => {
+    await share([FIRST]);
+    await annotate(name, { [key]: value });
+    await rebuild(isLate);
+    expect(await served()).toEqual([`${FIRST} 53 80`]);
+    await addAddress(SECOND);
+    expect([scene.statusOf(name), await served()]).toEqual([`InForce ${SECOND}`, split(name)]);
   });
 
   test("a Service that drops its key and requests the shared address is served there", async () => {

@@ -118,7 +118,8 @@ test.each([
   const scene = await startWithPods("not served");
   await scene.run(scene.operator.apply([{ metadata: { name: "nodes" }, addressPool: { addresses: ["10.0.1.1"] } }]));
   await scene.create(podService("other", { loadBalancerIP: VIP }));
-  const web = { ...podService("web"), status: { loadBalancer: { ingress: [{ ip }] } } };
+  const ingress = [{ ip, ports: [{ protocol: "TCP", port: 80 }] }];
+  const web = { ...podService("web"), status: { loadBalancer: { ingress } } };
   await scene.create(web);
   await createPod(scene, A);
   await setEndpoints(scene, "web", [starting(A)]);
