@@ -122,13 +122,16 @@ export function formerHostsOf(planning: Planning, joined: readonly Sharers[]): R
     const host = served.find((one) => isContent(planning, one, { name: "", address, addressPool: "" }));
     if (host === undefined || hosts.has(host.sharers)) continue;
     const pool = poolOf(pools, address);
+    // An address that is refused or in no pool may never return, so it must not hold back a Service that asks to move.
+    const mayNeverReturn = pool === undefined || host.service.conditions.some(({ reason }) => reason === "Refused");
     for (const one of served) {
       const wasGuest = one.sharers !== host.sharers && (isInConflict(one) || hasKeyOf(host.sharers, one));
       const mayShare = one.service.namespace === host.service.namespace || pool?.isSharedAcrossNamespaces !== false;
-      // An address in no pool may never return, so it must not hold back a Service that requests one of a pool.
-      const canLeave = pool === undefined && poolOf(pools, requestedBy(one.service, family)) !== undefined;
+      const requested = requestedBy(one.service, family);
+      const canLeave = mayNeverReturn && requested !== address && poolOf(pools, requested) !== undefined;
+      const hasOther = one.sharers.services.some((other) => (formerAddress(other, family) ?? address) !== address);
       const isHost = [...hosts.values()].includes(one.sharers);
-      if (wasGuest && mayShare && !canLeave && !isHost) hosts.set(one.sharers, host.sharers);
+      if (wasGuest && mayShare && !canLeave && !hasOther && !isHost) hosts.set(one.sharers, host.sharers);
     }
   }
   return hosts;

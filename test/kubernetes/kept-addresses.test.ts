@@ -4,6 +4,7 @@ import type { Resource } from "../../kubernetes/api/reflector.js";
 import { EGRESS_ADDRESSES, type RawEgressAddress } from "../../kubernetes/egress/resources.js";
 import { prepareSite } from "../../kubernetes/pods/site-upkeep.js";
 import { markUninstalled } from "../../kubernetes/uninstalled.js";
+import { vipObject } from "../site/whole-site.js";
 import { egressAddress } from "./egress-resources.js";
 import { service, SERVICES } from "./resources.js";
 import { Scene } from "./scene.js";
@@ -45,10 +46,11 @@ async function restart(meanwhile?: () => Promise<unknown>): Promise<void> {
 }
 
 /** Moves the Services to an empty site. With `isLate`, a pass runs before its pool has FIRST. */
-async function rebuild(isLate: boolean): Promise<void> {
+async function rebuild(isLate: boolean, addresses = [FIRST], meanwhile?: () => Promise<unknown>): Promise<void> {
   const services = scene.api.all(SERVICES);
   await scene.stop();
-  scene = await Scene.start("kept", [isLate ? "2001:db8:f::7" : FIRST]);
+  scene = await Scene.start("kept", isLate ? ["2001:db8:f::7"] : addresses);
+  await meanwhile?.();
   await scene.create(...services);
   await scene.startController();
   if (isLate) await addAddress(FIRST);
@@ -159,6 +161,24 @@ test.each([
     await annotate("a", { [key]: value });
   });
   expect(statuses("a", "new")).toEqual([`InForce ${FIRST}`, `InForce ${SECOND}`]);
+});
+
+test("a Service that waits for another one's address does not pull that one to its own in a new site", async () => {
+  await start([FIRST, SECOND]);
+  const at = (address: string) => ({ "metallb.io/allow-shared-ip": "k", [ADDRESSES]: address });
+  await scene.create(onPort("c", 80, at(SECOND)), onPort("a", 53, at(FIRST)), onPort("b", 80, at(FIRST)));
+  await annotate("b", at(SECOND));
+  await rebuild(false, [FIRST, SECOND]);
+  expect(statuses("a", "c")).toEqual([`InForce ${FIRST}`, `InForce ${SECOND}`]);
+});
+
+test("a Service may leave a shared address that the new site has given away", async () => {
+  await start([FIRST]);
+  const key = { "metallb.io/allow-shared-ip": "k" };
+  await scene.create(onPort("a", 53, key), onPort("b", 80, key));
+  await rebuild(false, [FIRST, SECOND], () => scene.site.apply(vipObject("other", FIRST, {})));
+  await annotate("a", { [ADDRESSES]: SECOND });
+  expect(scene.statusOf("a")).toBe(`InForce ${SECOND}`);
 });
 
 test("a Service whose move is refused gets the shared address back in a new site", async () => {
