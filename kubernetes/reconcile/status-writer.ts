@@ -60,7 +60,10 @@ export class StatusWriter {
     for (const [reason, all] of groupBy(news, (notice) => notice.reason)) {
       const status = all.some(({ isWarning }) => isWarning) ? "False" : "True";
       const event = { status, reason, message: all.map(({ message }) => message).join("\n") };
-      this.#queue.set(`${key} ${event.message}`, () => sendEvent(this.#env, this.#api, about, event), "last");
+      // The queue retries a refused Event, but only while the Service has the notice.
+      const isDue = (): boolean => all.some(({ message }) => this.#told.get(key)?.messages.includes(message));
+      const send = async (): Promise<void> => (isDue() ? sendEvent(this.#env, this.#api, about, event) : undefined);
+      this.#queue.set(`${key} ${event.message}`, send, "last");
     }
   }
 
