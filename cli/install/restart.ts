@@ -35,8 +35,10 @@ export async function planRestart(
     await checkSettings(deps.server, role);
     const failed = await deps.processes.failedChecks(role);
     const before = [...(excused?.[role] ?? failed?.keys() ?? OF_THE_ROUTER)];
-    // The stored checks may be old. One that passes now must pass after the restart too.
-    plan.set(role, new Set(before.filter((check) => failed?.has(check) ?? true)));
+    // The stored checks may be old. One that passes now must pass after the restart too, unless a new fault may hide
+    // it.
+    const isMended = failed !== null && [...failed.keys()].every((check) => before.includes(check));
+    plan.set(role, new Set(isMended ? failed.keys() : before));
   }
   return plan;
 }

@@ -94,9 +94,10 @@ async function separate(deps: Dependencies): Promise<boolean> {
     }
   }
   const reverting = await writeSetup(server, { ...setup, roleKeys: "reverting" });
-  const reverted = await performRestart(deps, reverting, record, plan).catch(
-    (caught: unknown) => void deps.warn(AnantaError.from(caught).message),
-  );
+  const reverted = await performRestart(deps, reverting, record, plan).catch((caught: unknown) => {
+    deps.warn(AnantaError.from(caught).message);
+    return null;
+  });
   await writeSetup(server, { ...(reverted ?? setup), roleKeys: "failed" }); // (S2)
   return false;
 }

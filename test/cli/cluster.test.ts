@@ -184,7 +184,10 @@ describe("ananta cluster snapshot save", () => {
     let [sent, isPaused] = [0, false];
     const listen = (listener: StreamListener<{ data: Uint8Array }>): void =>
       void clock.setTimer(1, () => {
-        if (sent === 100) return listener.closed(null);
+        if (sent === 100) {
+          listener.closed(null);
+          return;
+        }
         if (!isPaused) listener.message({ data: Uint8Array.of(sent++) });
         listen(listener);
       });
