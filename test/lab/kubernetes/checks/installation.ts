@@ -134,7 +134,9 @@ const plain: Check = {
     const inside = ["inside", "192.0.2.10-192.0.2.19", "10.20.0.200-10.20.0.209"] as const;
     await manifest("apply", ...inside);
     await rolledOut();
-    const address = await serves("plain");
+    await pods("web-1a", "web-2a");
+    const address = await viaNodes.expose("plain", "web", LOCAL); // the manifest has the defaults, so `findPods` is off
+    await reachesBoth(address);
     await clearUp();
     await manifest("delete", ...inside);
     await expectNetworksAsBefore();
