@@ -94,6 +94,11 @@ export class Program {
     return this.#child.pid ?? 0;
   }
 
+  /** The signal that has ended it; null: none has. */
+  get signal(): NodeJS.Signals | null {
+    return this.#child.signalCode;
+  }
+
   get hasEnded(): boolean {
     return !running.has(this);
   }
