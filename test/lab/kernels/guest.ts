@@ -108,7 +108,8 @@ export class Guest {
     for (;;) {
       const found = pattern.exec(this.#qemu.output);
       if (found !== null) return found;
-      const reason = this.#qemu.signal === null ? "qemu has ended" : `qemu has ended with ${this.#qemu.signal}`;
+      const signal = this.#qemu.endingSignal;
+      const reason = signal === null ? "qemu has ended" : `qemu has ended with ${signal}`;
       if (this.#hasEnded) throw new CommandError(what, this.#qemu.output + this.read("console.log"), reason);
       if (performance.now() > endMs)
         throw new CommandError(what, this.read("console.log"), `took more than ${seconds} s`);

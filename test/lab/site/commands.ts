@@ -95,7 +95,7 @@ export class Program {
   }
 
   /** The signal that has ended it; null: none has. */
-  get signal(): NodeJS.Signals | null {
+  get endingSignal(): NodeJS.Signals | null {
     return this.#child.signalCode;
   }
 
