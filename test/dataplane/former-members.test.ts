@@ -31,7 +31,7 @@ const QUIET: Log = { debug() {}, info() {}, warn() {}, error() {}, with: () => Q
 
 /** A MUX, and the host of member 1, which has the client's flow. */
 class Site {
-  /** What the backend does with a datagram. */
+  /** The backend's reaction to a datagram. */
   backend: "answers" | "refuses" | "is silent" = "answers";
   readonly mux = new MuxBench([
     { ...siteItem, muxKey: MUX_KEY } as MuxItem,

@@ -348,7 +348,8 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
       kernel.nowMs += 11_000;
       kernel.isAgentLate = false;
       host.elapse(20);
-      const port = portOf(AgentBench.prototype.fromBackendOf.call(host, 1, udp(`${DIP}:29000`, RESOLVER))); // past the kernel
+      // This datagram bypasses the kernel.
+      const port = portOf(AgentBench.prototype.fromBackendOf.call(host, 1, udp(`${DIP}:29000`, RESOLVER)));
       expect(ports).toContain(port);
       expect(read(answer(port).toBackend[0]!).flow).toBe(`${RESOLVER} > ${DIP}:29000`);
     });

@@ -10,7 +10,7 @@ export const AROUND_EVENT_MS = 60_000;
 
 export interface CaptureSpec {
   readonly name: string;
-  /** What the operator asked to capture, for display, such as "dip default/10.0.0.4". */
+  /** Subject of the capture, for display, such as "dip default/10.0.0.4". */
   readonly about: string;
   readonly scope: CaptureScope;
   /** In tcpdump's syntax; "": every packet. */
