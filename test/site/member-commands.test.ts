@@ -320,7 +320,7 @@ describe("an agent that starts with a stored term", () => {
     await made.dbs.site.advance(15_000);
     made.behaviour.set("2 up", { ms: 20_000 });
     made.dbs.db(1).stop();
-    await made.dbs.site.advance(4_000);
+    await made.dbs.site.advance(7_000); // until the back-off of the first member has ended
     made.dbs.site.killAgent(2);
     await expectServing(1, 15_000);
     expect(made.takeRuns(2)).toEqual(["2 up"]);
