@@ -8,7 +8,7 @@
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { given } from "../lib/core/present.js";
-import type { Env } from "../lib/runtime/env.js";
+import { type Env, sleep } from "../lib/runtime/env.js";
 import { hex } from "../lib/core/hex.js";
 import { ManagerApi, type ApiObject } from "./control/manager-api.js";
 import { Fabric } from "./fabric.js";
@@ -180,9 +180,7 @@ export class EmbeddedSite {
   }
 
   pause(delayMs: number): Promise<void> {
-    return new Promise((resolve) => {
-      this.env.clock.setTimer(delayMs, resolve);
-    });
+    return sleep(this.env.clock, delayMs);
   }
 
   async stop(): Promise<void> {

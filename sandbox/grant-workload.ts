@@ -9,7 +9,7 @@
  * pause would look like a gap.
  */
 import { AnantaError } from "../lib/core/errors.js";
-import type { Env } from "../lib/runtime/env.js";
+import { type Env, sleep } from "../lib/runtime/env.js";
 import { hex } from "../lib/core/hex.js";
 import { type ManagerApi, type PortBlock, type TransportProtocol } from "./control/manager-api.js";
 import { GrantLedger } from "./ownership.js";
@@ -82,7 +82,7 @@ export class GrantWorkload {
       clock.nowMs() + (this.#plan.periodMs * index) / this.#plan.dips.length,
       this.#plan.periodMs,
     );
-    await this.#pause(turns.untilNextMs(clock.nowMs()));
+    await sleep(clock, turns.untilNextMs(clock.nowMs()));
     for (let round = index; !this.#stopping; round++) {
       const protocol: TransportProtocol = round % 2 === 0 ? "tcp" : "udp";
       const limits = { deadlineMs: DEADLINE_MS, hedgeMs: Math.max(HEDGE_MIN_MS, HEDGE_FACTOR * this.#usualMs), first };
@@ -105,13 +105,7 @@ export class GrantWorkload {
         this.refusals.set(code, (this.refusals.get(code) ?? 0) + 1);
         this.#env.log.warn("grant refused", { dip, code, message });
       }
-      await this.#pause(turns.untilNextMs(clock.nowMs()));
+      await sleep(clock, turns.untilNextMs(clock.nowMs()));
     }
-  }
-
-  #pause(delayMs: number): Promise<void> {
-    return new Promise((resolve) => {
-      this.#env.clock.setTimer(delayMs, resolve);
-    });
   }
 }

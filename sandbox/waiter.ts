@@ -6,7 +6,7 @@
  */
 import { AnantaError } from "../lib/core/errors.js";
 import { isTransient } from "../lib/core/retry.js";
-import type { Clock } from "../lib/runtime/env.js";
+import { type Clock, sleep } from "../lib/runtime/env.js";
 import { LauncherError } from "./launcher/data-folder.js";
 import type { WorkingTime } from "./working-time.js";
 
@@ -70,7 +70,7 @@ export class Waiter {
         say(`waiting for ${what}: ${text}${isBusy ? "; the machine is busy" : ""}`);
         reported = { atMs: clock.nowMs(), workedMs: work.nowMs() };
       }
-      await new Promise<void>((resolve) => clock.setTimer(POLL_MS, resolve));
+      await sleep(clock, POLL_MS);
     }
   }
 

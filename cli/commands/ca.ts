@@ -2,10 +2,10 @@
 import { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
-import { sleep } from "../../lib/client/watch.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
+import { sleep } from "../../lib/runtime/env.js";
 import { requireServerFile, SERVER_FILES, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { namesBehind, rotationProblems, siteKeys, type SiteKeys } from "../certs/site-keys.js";
 import type { Context } from "../context.js";

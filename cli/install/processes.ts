@@ -1,7 +1,7 @@
 /** Starts, stops and awaits the processes of this server, through systemd. */
 import { basename } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { Clock } from "../../lib/runtime/env.js";
+import { type Clock, sleep } from "../../lib/runtime/env.js";
 import { isKeyedRole } from "../../lib/runtime/role-keys.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { RenderedFile } from "../site/render.js";
@@ -147,7 +147,7 @@ export class Processes {
   }
 
   pause(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.#clock.setTimer(ms, resolve));
+    return sleep(this.#clock, ms);
   }
 
   /** Rejects unless the program succeeds. */

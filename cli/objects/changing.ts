@@ -6,7 +6,7 @@ import { listed } from "../../lib/core/listed.js";
 import { isKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Client } from "../../lib/client/client.js";
-import { sleep } from "../../lib/client/watch.js";
+import { sleep } from "../../lib/runtime/env.js";
 import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";

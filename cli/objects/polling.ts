@@ -1,7 +1,7 @@
 /** Waiting for a state of the site, for `wait`, `expose` and `pool drain --wait`. */
-import { sleep } from "../../lib/client/watch.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { isTransient } from "../../lib/core/retry.js";
+import { sleep } from "../../lib/runtime/env.js";
 import type { Context } from "../context.js";
 import { EXIT, ReportedError } from "../terminal/exit-codes.js";
 import { isInterrupted } from "../terminal/interruption.js";

@@ -1,8 +1,8 @@
 /** Checks that answered test connections reached this site. If not, another device answers for the address. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
-import { sleep } from "../../lib/client/watch.js";
 import { ananta } from "../../proto/gen/wire.js";
+import { sleep } from "../../lib/runtime/env.js";
 import type { Trial } from "../../lib/runtime/service-client.js";
 import type { Flow } from "../flows/five-tuple.js";
 import { readFlow, type ServiceFacts } from "./facts.js";

@@ -6,7 +6,7 @@
  */
 import { AnantaError } from "../core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { Channel, Clock } from "../runtime/env.js";
+import { type Channel, type Clock, sleep } from "../runtime/env.js";
 import { operator } from "./methods.js";
 
 export interface WatchRequest {
@@ -121,5 +121,4 @@ function follow(
   });
 }
 
-export const sleep = (clock: Clock, ms: number): Promise<void> =>
-  new Promise((resolve) => void clock.setTimer(ms, resolve));
+export { sleep };

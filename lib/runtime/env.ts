@@ -61,6 +61,9 @@ export interface Timer {
   cancel(): void;
 }
 
+export const sleep = (clock: Pick<Clock, "setTimer">, ms: number): Promise<void> =>
+  new Promise((resolve) => void clock.setTimer(ms, resolve));
+
 // ---- messages between processes ----
 
 export interface Codec<T> {

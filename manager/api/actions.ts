@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
-import type { CallContext } from "../../lib/runtime/env.js";
+import { type CallContext, sleep } from "../../lib/runtime/env.js";
 import { checkName } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
 import { type Command } from "../state/commands/commands.js";
@@ -119,8 +119,7 @@ export const switchPool: OperatorHandlers["switchPool"] = async ({ replica }, re
     await replica.whenApplied(index, leftMs());
     while (isTakingOver(state, ref, value.epoch))
       await replica.whenApplied((state.appliedIndex + 1) as LogIndex, leftMs());
-    if (pool !== null && isPool(pool) && pool.spec.commands)
-      await new Promise<void>((resolve) => replica.env.clock.setTimer(HOST_REPORT_MS, resolve));
+    if (pool !== null && isPool(pool) && pool.spec.commands) await sleep(replica.env.clock, HOST_REPORT_MS);
     const [item] = state.muxItemsOf(ref);
     const isStillActive =
       item?.kind === "pool" && item.active?.epoch === value.epoch && servingMembers(item).length > 0;

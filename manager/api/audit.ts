@@ -1,7 +1,7 @@
 /** Audit log: names the actor of a call, and records actions that do not change the replicated state. */
 import { hex } from "../../lib/core/hex.js";
 import { identityPath } from "../../lib/core/identity.js";
-import type { CallContext } from "../../lib/runtime/env.js";
+import { type CallContext, sleep } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { CommandOf } from "../state/commands/commands.js";
 
@@ -40,7 +40,7 @@ export async function recordAction(
   let result = await submit();
   // Retry while the queue is full. Otherwise a burst of actions could keep one of them out of the audit log.
   while (!result.ok && result.code === "STAGE_OVERLOADED" && clock.nowMs() < untilMs) {
-    await new Promise<void>((resolve) => void clock.setTimer(RETRY_MS, resolve));
+    await sleep(clock, RETRY_MS);
     result = await submit();
   }
   if (!result.ok) replica.env.log.warn("the action is not in the history", { ...facts, reason: result.message });

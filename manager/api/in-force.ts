@@ -4,6 +4,7 @@
  * in force at once. Their deletion is in force when the second entry has removed them, and the name is free again.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
+import { sleep } from "../../lib/runtime/env.js";
 import type { ReplicaView } from "../replica-view.js";
 import { isForMuxes } from "../state/kinds/index.js";
 import { objectKey } from "../../lib/objects/kinds.js";
@@ -22,24 +23,21 @@ export async function whenInForce(
   deadlineMs: number,
 ): Promise<boolean> {
   const needsMuxes = outcomes.length === 0 || outcomes.some(({ ref }) => isForMuxes(ref.kind));
-  const { clock } = replica.env;
-  const untilMs = clock.nowMs() + deadlineMs;
   /** Applied index at which an object was first seen to be gone. MUXes must have that index, not a later one. */
   const goneAt = new Map<string, number>();
-  while (!inForce(replica, outcomes, goneAt)) {
-    if (clock.nowMs() >= untilMs) return false;
-    await new Promise<void>((resolve) => clock.setTimer(LOOK_MS, resolve));
-  }
+  if (!(await becomesTrue(replica, deadlineMs, () => inForce(replica, outcomes, goneAt)))) return false;
   return !needsMuxes || replica.state.muxes().some((mux) => mux.state === "live");
 }
 
 /** Waits until every live MUX has the entry in force. Returns false when it took longer than `deadlineMs`. */
-export async function whenMuxesHave(replica: ReplicaView, index: LogIndex, deadlineMs: number): Promise<boolean> {
-  const { clock } = replica.env;
+export const whenMuxesHave = (replica: ReplicaView, index: LogIndex, deadlineMs: number): Promise<boolean> =>
+  becomesTrue(replica, deadlineMs, () => replica.muxSafeIndex.value >= index);
+
+async function becomesTrue({ env: { clock } }: ReplicaView, deadlineMs: number, test: () => boolean): Promise<boolean> {
   const untilMs = clock.nowMs() + deadlineMs;
-  while (replica.muxSafeIndex.value < index) {
+  while (!test()) {
     if (clock.nowMs() >= untilMs) return false;
-    await new Promise<void>((resolve) => clock.setTimer(LOOK_MS, resolve));
+    await sleep(clock, LOOK_MS);
   }
   return true;
 }

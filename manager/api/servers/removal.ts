@@ -1,6 +1,6 @@
 /** Removal of a server: the check and the first step. `ServerWatch` at the leader takes the further steps. */
 import { AnantaError } from "../../../lib/core/errors.js";
-import type { CallContext } from "../../../lib/runtime/env.js";
+import { type CallContext, sleep } from "../../../lib/runtime/env.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { isOutOfCluster, leavingNodes } from "../../servers/server-watch.js";
@@ -75,7 +75,7 @@ async function whenOutOfCluster(replica: ReplicaView, server: Server): Promise<v
   for (let waitedMs = 0; !isOutOfCluster(server, replica.raft().status()); waitedMs += POLL_MS) {
     if (waitedMs >= WAIT_MS)
       throw new AnantaError("UNAVAILABLE", `the Manager of ${server.name} is still a member; the removal goes on`);
-    await new Promise<void>((resolve) => void replica.env.clock.setTimer(POLL_MS, resolve));
+    await sleep(replica.env.clock, POLL_MS);
   }
 }
 
