@@ -1,6 +1,7 @@
 /** Process of one Manager replica: settings, signals, metrics over HTTP. */
 import "../lib/runtime/node/compile-early.js";
 import { readFileSync } from "node:fs";
+import { orNull } from "../lib/core/errors.js";
 import { HealthServer } from "../lib/runtime/health-http.js";
 import { fail, runProcess, startWithOperations } from "../lib/runtime/lifecycle.js";
 import { releaseMemoryWhenIdle } from "../lib/runtime/node/idle-memory.js";
@@ -20,25 +21,15 @@ import { regionMetrics } from "./regions/region-metrics.js";
 import type { SiteCa } from "./servers/site-ca.js";
 import { configOf, managerSettings } from "./settings.js";
 
-function version(): string {
-  for (const path of ["../package.json", "../../package.json"]) {
-    try {
-      return (JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")) as { version: string }).version;
-    } catch {
-      continue; // sources and build are at different depths
-    }
-  }
-  return "unknown";
-}
+/** Reads a JSON file relative to this module; null: it is missing. */
+const readBeside = (path: string) =>
+  orNull(() => JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")) as { version: string; commit: string });
+
+/** Version of the package. Sources and build are at different depths. */
+const version = (): string => (readBeside("../package.json") ?? readBeside("../../package.json"))?.version ?? "unknown";
 
 /** Commit that scripts/setup.mjs wrote beside the build; empty when running from the sources. */
-function build(): string {
-  try {
-    return (JSON.parse(readFileSync(new URL("../build.json", import.meta.url), "utf8")) as { commit: string }).commit;
-  } catch {
-    return "";
-  }
-}
+const build = (): string => readBeside("../build.json")?.commit ?? "";
 
 /** Opens the CA in the folder of a joined server, and keeps the server's own certificates valid with it. */
 async function openCa(env: NodeEnv, folder: string | undefined): Promise<SiteCa | undefined> {

@@ -9,6 +9,7 @@
  *   a range is doubly owned when any replica, or the answers to clients, give it to two DIPs.
  */
 import type { Port } from "../lib/core/brands.js";
+import { messageOf } from "../lib/core/errors.js";
 import { BulkCheck } from "./bulk-check.js";
 import { countsText } from "./data-path.js";
 import type { ApiObject, OwnedPorts, ReplicaView } from "./control/manager-api.js";
@@ -142,7 +143,7 @@ export class Demo {
       await this.#run("end all flows", () => this.#endFlows());
       await this.#run("kill a host, and open connections 4 s later", () => this.#killHost());
     } catch (caught) {
-      failure = caught instanceof Error ? caught.message : String(caught);
+      failure = messageOf(caught);
     }
     return this.#judge(failure);
   }
@@ -154,7 +155,7 @@ export class Demo {
     try {
       return await body();
     } catch (caught) {
-      throw new StepFailed(`${step}: ${caught instanceof Error ? caught.message : String(caught)}`, { cause: caught });
+      throw new StepFailed(`${step}: ${messageOf(caught)}`, { cause: caught });
     } finally {
       this.#stalls.push({
         step,

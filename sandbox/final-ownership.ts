@@ -1,4 +1,5 @@
 /** Check at the end of the demo: every granted port still has its owner, and only one, on every replica. */
+import { messageOf } from "../lib/core/errors.js";
 import type { SnatListing } from "./control/manager-api.js";
 import type { EmbeddedSite } from "./embedded-site.js";
 import { changedOwners, doublyOwned, type GrantLedger } from "./ownership.js";
@@ -36,6 +37,6 @@ export async function finalOwnership(site: EmbeddedSite, ledger: GrantLedger): P
     }
     return { lost, doubled: [...doubled], failure: null };
   } catch (caught) {
-    return { lost, doubled: [...doubled], failure: caught instanceof Error ? caught.message : String(caught) };
+    return { lost, doubled: [...doubled], failure: messageOf(caught) };
   }
 }

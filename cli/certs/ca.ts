@@ -8,7 +8,7 @@
 import { X509Certificate, createPrivateKey } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { AnantaError } from "../../lib/core/errors.js";
+import { AnantaError, orNull } from "../../lib/core/errors.js";
 import { readIfPresent, writePrivate } from "./files.js";
 import { issueCa, type Issued, type Lifetime } from "../../lib/runtime/node/tls/issue.js";
 
@@ -125,9 +125,5 @@ export async function readCa(folder: string): Promise<Ca> {
 
 /** True if `key`, as PEM, is the private key of the certificate. */
 export function matches(certificate: X509Certificate, key: string): boolean {
-  try {
-    return certificate.checkPrivateKey(createPrivateKey(key));
-  } catch {
-    return false; // not a key
-  }
+  return orNull(() => certificate.checkPrivateKey(createPrivateKey(key))) ?? false;
 }

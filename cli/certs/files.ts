@@ -1,8 +1,9 @@
 /** Files of keys and certificates: readable by their owner only, complete or absent, and never replaced by accident. */
 import { mkdir, readFile } from "node:fs/promises";
 import { dirname } from "node:path";
-import { AnantaError } from "../../lib/core/errors.js";
+import { AnantaError, messageOf } from "../../lib/core/errors.js";
 import { decodeFileText } from "../../lib/core/file-text.js";
+import { systemCode } from "../../lib/runtime/node/file-errors.js";
 import { OWNER_ONLY, writeAtomically } from "../../lib/runtime/node/write-atomically.js";
 
 const FOLDER_OWNER_ONLY = 0o700;
@@ -12,7 +13,7 @@ export async function readIfPresent(path: string): Promise<string | null> {
   try {
     return decodeFileText(await readFile(path));
   } catch (caught) {
-    if (codeOf(caught) === "ENOENT") return null;
+    if (systemCode(caught) === "ENOENT") return null;
     throw failed("read", path, caught);
   }
 }
@@ -32,9 +33,7 @@ export async function writePrivate(path: string, text: string, { replace = false
 
 /** Converts a file system error into an AnantaError that names the file. */
 export function failed(verb: string, path: string, caught: unknown): AnantaError {
-  if (codeOf(caught) === "EEXIST") return new AnantaError("ALREADY_EXISTS", `${path} exists`, { path });
-  const reason = caught instanceof Error ? caught.message : String(caught);
-  return new AnantaError("FAILED_PRECONDITION", `cannot ${verb} ${path}: ${reason}`, { path }, { cause: caught });
+  if (systemCode(caught) === "EEXIST") return new AnantaError("ALREADY_EXISTS", `${path} exists`, { path });
+  const message = `cannot ${verb} ${path}: ${messageOf(caught)}`;
+  return new AnantaError("FAILED_PRECONDITION", message, { path }, { cause: caught });
 }
-
-const codeOf = (caught: unknown): unknown => (caught instanceof Error && "code" in caught ? caught.code : undefined);

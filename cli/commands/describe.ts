@@ -1,6 +1,6 @@
 /** `ananta describe TYPE NAME`: shows all details of one object in readable form. */
 import { Command } from "commander";
-import { AnantaError } from "../../lib/core/errors.js";
+import { AnantaError, nullIf } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
 import { POOL_FIELDS } from "../../lib/objects/backend-pool.js";
 import type { Fields } from "../../lib/objects/fields.js";
@@ -320,12 +320,7 @@ function describeGlobal({ context, object }: Scene, head: readonly (readonly [st
  * may read their mirror sessions, but not what runs on the site's hosts.
  */
 async function readPlaces(client: Client) {
-  try {
-    return (await client.read(operator.listCaptures, {})).response.places;
-  } catch (caught) {
-    if (AnantaError.from(caught).code === "PERMISSION_DENIED") return null;
-    throw caught;
-  }
+  return (await client.read(operator.listCaptures, {}).catch(nullIf("PERMISSION_DENIED")))?.response.places ?? null;
 }
 
 /** Shows a mirror session, with the numbers of packets that its host reports now. */

@@ -2,7 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { AnantaError } from "../../lib/core/errors.js";
+import { nullIf } from "../../lib/core/errors.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { FlowRecord } from "./record.js";
 
@@ -12,13 +12,9 @@ export async function whyThisVip(
   { isOutbound, tenant, vip, flow }: FlowRecord,
 ): Promise<string | null> {
   if (!isOutbound || vip === "") return null;
-  const outbound = await client.read(operator.get, { ref: { kind: "Vip", tenant, name: vip }, stale: true }).then(
-    ({ response }) => response.object?.vip?.outbound,
-    (caught: unknown) => {
-      if (AnantaError.from(caught).code === "NOT_FOUND") return null;
-      throw caught;
-    },
-  );
+  const outbound = await client
+    .read(operator.get, { ref: { kind: "Vip", tenant, name: vip }, stale: true })
+    .then(({ response }) => response.object?.vip?.outbound, nullIf("NOT_FOUND"));
   if (!outbound || outbound.destinations.length + outbound.except.length + outbound.priority === 0) return null;
   const longestOf = (prefixes: readonly string[]): string | undefined =>
     prefixes

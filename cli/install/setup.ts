@@ -6,7 +6,7 @@
  *                              '--failure--> leaving --the site has removed it-^
  */
 import { z } from "zod";
-import { AnantaError } from "../../lib/core/errors.js";
+import { AnantaError, orNull } from "../../lib/core/errors.js";
 import { ipAddress, processName } from "../../lib/runtime/setting-parts.js";
 import { ROLES } from "../site/site-schema.js";
 import type { LocalServer } from "./local-server.js";
@@ -70,10 +70,5 @@ export async function writeSetup(server: LocalServer, next: Setup): Promise<Setu
 export const choicesIn = (text: string): SiteChoices =>
   parsed(siteChoices, text) ?? { bgp: null, vipPrefixes: [], muxSubnet: null };
 
-function parsed<Value>(schema: z.ZodType<Value>, text: string): Value | null {
-  try {
-    return schema.parse(JSON.parse(text));
-  } catch {
-    return null;
-  }
-}
+const parsed = <Value>(schema: z.ZodType<Value>, text: string): Value | null =>
+  orNull(() => schema.parse(JSON.parse(text)));

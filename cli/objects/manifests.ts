@@ -1,4 +1,5 @@
 /** Reads manifests: files with any number of objects, each with its file position for error messages. */
+import { messageOf } from "../../lib/core/errors.js";
 import { formatProblem, parsePath, type PathKey, type Problem, show } from "../../lib/objects/problems.js";
 import { API_VERSION, type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
@@ -83,7 +84,7 @@ export function readFailure(caught: unknown): string {
   const code = caught instanceof Error && "code" in caught ? String(caught.code) : "";
   if (code === "ENOENT") return "no such file";
   if (code === "EACCES") return "permission denied";
-  return caught instanceof Error ? caught.message : String(caught);
+  return messageOf(caught);
 }
 
 interface ParseOptions {

@@ -10,7 +10,7 @@ import type { Command } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
-import { AnantaError } from "../../lib/core/errors.js";
+import { AnantaError, nullIf } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
 import { levelError, levelProblems } from "../../lib/documents/request-problems.js";
 import { listed } from "../../lib/core/listed.js";
@@ -71,10 +71,7 @@ export const storedOf = (object: DecodedObject): Stored => ({
 });
 
 /** For `catch`: returns null for NOT_FOUND, and throws other errors again. */
-export function ifMissing(caught: unknown): null {
-  if (AnantaError.from(caught).code === "NOT_FOUND") return null;
-  throw caught;
-}
+export const ifMissing = nullIf("NOT_FOUND");
 
 /** Runs the plan and writes its objects, all or none. Throws GENERATION_CONFLICT for a change that clashes. */
 export async function update(context: Context, command: Command, plan: Plan): Promise<Update> {

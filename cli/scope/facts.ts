@@ -2,6 +2,7 @@
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
+import { nullIf } from "../../lib/core/errors.js";
 import { portsText } from "../../lib/core/rule-ports.js";
 import { type HostFindings, type KnownFacts, knownFacts, triedPorts } from "../../lib/objects/member-cause.js";
 import { ananta } from "../../proto/gen/wire.js";
@@ -154,10 +155,7 @@ export async function readFlow(client: Client, flow: Flow): Promise<FlowFacts> {
 
 /** VIP with this address, or null. */
 export async function vipAt(client: Client, address: string): Promise<DecodedObject | null> {
-  const ref = await vipRefOf(client, { vip: address }).catch((caught: unknown) => {
-    if ((caught as { readonly code?: string }).code === "NOT_FOUND") return null;
-    throw caught;
-  });
+  const ref = await vipRefOf(client, { vip: address }).catch(nullIf("NOT_FOUND"));
   if (ref === null) return null;
   const { response } = await client.read(operator.get, { ref: { kind: "Vip", ...ref } });
   return response.object ?? null;

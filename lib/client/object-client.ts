@@ -1,6 +1,6 @@
 /** The objects that operators write: VIPs, backend pools, tenants and others. */
 import { FEATURE_LEVEL_MAX } from "../core/feature-level.js";
-import { AnantaError } from "../core/errors.js";
+import { nullIf } from "../core/errors.js";
 import type { ObjectKind } from "../objects/kinds.js";
 import { selectorOf } from "../objects/label-selector.js";
 import { ananta } from "../../proto/gen/wire.js";
@@ -63,12 +63,8 @@ export class ObjectClient extends Client {
 
   /** Returns null when the object does not exist. */
   async get(name: ObjectName, options: CallOptions = {}): Promise<EditableObject | null> {
-    try {
-      return (await this.read(operator.get, { ref: name }, options)).response.object ?? null;
-    } catch (caught) {
-      if (AnantaError.from(caught).code === "NOT_FOUND") return null;
-      throw caught;
-    }
+    const answer = await this.read(operator.get, { ref: name }, options).catch(nullIf("NOT_FOUND"));
+    return answer?.response.object ?? null;
   }
 
   /** Returns all objects of a kind; of all tenants unless one is given. `selector`: such as "app=web,!old". */

@@ -92,11 +92,25 @@ export class AnantaError extends Error {
   /** Converts any caught value. A value that is not an `AnantaError` becomes INTERNAL with the value as its cause. */
   static from(caught: unknown): AnantaError {
     if (caught instanceof AnantaError) return caught;
-    return new AnantaError(
-      "INTERNAL",
-      caught instanceof Error ? caught.message : String(caught),
-      {},
-      { cause: caught },
-    );
+    return new AnantaError("INTERNAL", messageOf(caught), {}, { cause: caught });
   }
 }
+
+export const messageOf = (caught: unknown): string => (caught instanceof Error ? caught.message : String(caught));
+
+/** Returns null if `work` throws, for callers to whom the reason does not matter. */
+export function orNull<Result>(work: () => Result): Result | null {
+  try {
+    return work();
+  } catch {
+    return null;
+  }
+}
+
+/** Handler for `catch` that returns null for an error with this code, and throws all others. */
+export const nullIf =
+  (code: ErrorCode) =>
+  (caught: unknown): null => {
+    if (AnantaError.from(caught).code === code) return null;
+    throw caught;
+  };

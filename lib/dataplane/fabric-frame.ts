@@ -12,6 +12,7 @@
 import { parseIpAddress } from "../core/address.js";
 import { assert } from "../core/assert.js";
 import type { IpAddress } from "../core/brands.js";
+import { orNull } from "../core/errors.js";
 import { PACKET_BYTES_MAX } from "./packet-batch.js";
 
 const KIND_PACKET = 0x01;
@@ -77,12 +78,7 @@ export function decodeFrame(bytes: Uint8Array): Frame | null {
 }
 
 function parseAnnouncement(json: Uint8Array): FrameAnnouncement | null {
-  let parsed: unknown;
-  try {
-    parsed = JSON.parse(new TextDecoder().decode(json));
-  } catch {
-    return null;
-  }
+  const parsed = orNull((): unknown => JSON.parse(new TextDecoder().decode(json)));
   if (typeof parsed !== "object" || parsed === null) return null;
   const { mux, address, vips, holdTimeMs, sequence } = parsed as Record<string, unknown>;
   if (typeof mux !== "string" || typeof address !== "string" || !Array.isArray(vips)) return null;

@@ -11,6 +11,7 @@ import { connect, createServer, type Socket } from "node:net";
 import { dirname } from "node:path";
 import { z } from "zod";
 import type { IpAddress } from "../core/brands.js";
+import { orNull } from "../core/errors.js";
 import { ipAddress } from "../runtime/setting-parts.js";
 import { serverBootId } from "./boot-id.js";
 import { getsockopt } from "./system.js";
@@ -123,17 +124,9 @@ function isTrusted(socket: Socket): boolean {
 
 /** Returns the uid of `ananta-agent`; NaN: no such user. Not cached: the user may be created while the MUX runs. */
 function agentUser(): number {
-  try {
-    return Number(/^ananta-agent:[^:]*:(\d+):/m.exec(readFileSync("/etc/passwd", "utf8"))?.[1]);
-  } catch {
-    return NaN; // an image without users
-  }
+  const users = orNull(() => readFileSync("/etc/passwd", "utf8")) ?? ""; // an image may have none
+  return Number(/^ananta-agent:[^:]*:(\d+):/m.exec(users)?.[1]);
 }
 
-function parse(line: string): LocalLocators | null {
-  try {
-    return message.parse(JSON.parse(line));
-  } catch {
-    return null; // the line is not from an agent of a known build
-  }
-}
+/** Returns null if the line is not from an agent of a known build. */
+const parse = (line: string): LocalLocators | null => orNull(() => message.parse(JSON.parse(line)));

@@ -3,6 +3,7 @@
  * a process that was killed. It finds these objects by their names or marks, without stored state. Removing nothing is
  * no error.
  */
+import { messageOf } from "../core/errors.js";
 export interface Removal {
   /** Name for messages: "routes", "programs at interfaces". */
   readonly part: string;
@@ -25,7 +26,7 @@ export async function removeAll(removals: readonly Removal[]): Promise<RemovalRe
       for (const line of await remove()) lines.push(`removed ${line}`);
     } catch (caught) {
       isComplete = false;
-      lines.push(`${part}: ${caught instanceof Error ? caught.message : String(caught)}`);
+      lines.push(`${part}: ${messageOf(caught)}`);
     }
   }
   if (lines.length === 0) lines.push("nothing to remove");

@@ -1,5 +1,5 @@
 /** Problems that a replica found in the objects of a request, as its clients read them. */
-import type { AnantaError } from "../core/errors.js";
+import { type AnantaError, orNull } from "../core/errors.js";
 import type { Problem } from "./problems.js";
 import { isMapping } from "./unchecked.js";
 
@@ -30,12 +30,7 @@ export interface ServerProblem extends Problem {
 export function serverProblems(error: AnantaError): readonly ServerProblem[] {
   const text = error.facts["problems"];
   if (typeof text !== "string") return [];
-  let parsed: unknown;
-  try {
-    parsed = JSON.parse(text);
-  } catch {
-    return [];
-  }
+  const parsed = orNull((): unknown => JSON.parse(text));
   if (!Array.isArray(parsed)) return [];
   return parsed.flatMap((item: unknown): ServerProblem[] => {
     if (!isMapping(item)) return [];

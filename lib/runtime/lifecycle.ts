@@ -12,11 +12,12 @@
  * one.
  */
 import { spawn } from "node:child_process";
-import { readFileSync, writeSync } from "node:fs";
+import { writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isatty } from "node:tty";
 import { AnantaError } from "../core/errors.js";
 import { type Distribution, type Metric, Metrics } from "./metrics.js";
+import { startTimeOf } from "./node/process-stat.js";
 import { type Check, OpsServer } from "./ops-http.js";
 import { nameProcess } from "./process-name.js";
 import { mapStacksOnDemand, stackOf } from "./stacks.js";
@@ -74,14 +75,15 @@ export function fail(error: unknown): never {
  * never exit and would keep its ports. A detached shell therefore kills it after `EXIT_MAX_SECONDS`.
  */
 function limitExit(): void {
+  const startedAt = startTimeOf("self");
+  if (startedAt === null) return; // without /proc no shell watches the exit
   try {
-    const startedAt = startTimeOf(readFileSync("/proc/self/stat", "latin1"));
     const script = `sleep ${EXIT_MAX_SECONDS}; read -r stat </proc/$0/stat && case $stat in *" $1 "*) kill -9 $0;; esac`;
     spawn("/bin/sh", ["-c", script, String(process.pid), startedAt], { detached: true, stdio: "ignore" })
       .on("error", () => undefined)
       .unref();
   } catch {
-    // Without /proc no shell watches the exit.
+    // The process must end even if it cannot start a shell.
   }
 }
 
@@ -93,9 +95,6 @@ async function exitInOrder(): Promise<never> {
   if (isWriting()) limitExit();
   process.exit(0);
 }
-
-/** Start time of the process in clock ticks since boot. It distinguishes processes with the same pid. */
-const startTimeOf = (stat: string): string => stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? "";
 
 /** Starts a component, then the HTTP server for its metrics and health. They stop in reverse order. */
 export async function startWithOperations(component: Component, operations: Operations): Promise<Running> {

@@ -6,6 +6,7 @@
  */
 import type { Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { orNull } from "../core/errors.js";
 import { checkListenAddress } from "./node/address.js";
 import { createHttpServer, listen } from "./node/listen.js";
 import { type Holding, MEGABYTE, MemoryLimit } from "./node/memory-limit.js";
@@ -111,13 +112,8 @@ export class OpsServer {
  * Parses a request target. Its path may begin with several slashes, because some probes join a base address and a path
  * that way.
  */
-function parseTarget(target: string): URL | null {
-  try {
-    return new URL(target.replace(/^\/+/, "/"), "http://localhost");
-  } catch {
-    return null;
-  }
-}
+const parseTarget = (target: string): URL | null =>
+  orNull(() => new URL(target.replace(/^\/+/, "/"), "http://localhost"));
 
 /** HTTP status and text for the selected checks. Failed checks are always listed. */
 function report(

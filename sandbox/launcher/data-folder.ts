@@ -25,7 +25,9 @@ import {
   writeSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
+import { messageOf, orNull } from "../../lib/core/errors.js";
 import { isPresent } from "../../lib/runtime/node/file-errors.js";
+import { startTimeOf } from "../../lib/runtime/node/process-stat.js";
 
 export interface Site {
   readonly version: 1;
@@ -71,7 +73,7 @@ export class DataFolder {
     } catch (caught) {
       throw new LauncherError(`the data folder ${this.path} cannot be made: ${messageOf(caught)}`, { cause: caught });
     }
-    const own = JSON.stringify({ pid: process.pid, started: startOf(process.pid) });
+    const own = JSON.stringify({ pid: process.pid, started: startTimeOf(process.pid) });
     for (let tries = 0; tries < 3; tries++) {
       try {
         const file = openSync(this.#lockPath, "wx");
@@ -110,13 +112,9 @@ export class DataFolder {
       this.writeSite(site);
       return site;
     }
-    try {
-      const site = JSON.parse(readFileSync(path, "utf8")) as Partial<Site>;
-      if (site.version === 1 && typeof site.clusterId === "string" && typeof site.formed === "boolean")
-        return site as Site;
-    } catch {
-      // reported below
-    }
+    const site = orNull(() => JSON.parse(readFileSync(path, "utf8")) as Partial<Site>);
+    if (site?.version === 1 && typeof site.clusterId === "string" && typeof site.formed === "boolean")
+      return site as Site;
     throw new LauncherError(
       `${path} is not a site of this version: move the data folder away, or choose another with --data`,
     );
@@ -142,15 +140,13 @@ export class DataFolder {
 
   /** Returns the pid of the live process that holds the lock, or null. */
   #holder(): number | null {
-    let holder: { readonly pid: number; readonly started: string | null };
-    try {
-      holder = JSON.parse(readFileSync(this.#lockPath, "utf8")) as typeof holder;
-    } catch {
-      return null; // the file is gone, or was never complete
-    }
-    if (!isAlive(holder.pid)) return null;
+    // The file may be gone, or never have been complete.
+    const holder = orNull(
+      () => JSON.parse(readFileSync(this.#lockPath, "utf8")) as { pid: number; started: string | null },
+    );
+    if (holder === null || !isAlive(holder.pid)) return null;
     // If the start time differs, the pid has been reused by another process.
-    const started = startOf(holder.pid);
+    const started = startTimeOf(holder.pid);
     return holder.started !== null && started !== null && holder.started !== started ? null : holder.pid;
   }
 }
@@ -161,16 +157,6 @@ function isAlive(pid: number): boolean {
     return true;
   } catch (caught) {
     return (caught as NodeJS.ErrnoException).code === "EPERM"; // alive, but of another user
-  }
-}
-
-/** Start time of a process from /proc; null on other systems than Linux. */
-function startOf(pid: number): string | null {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    return stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? null; // field 22 of proc(5), counted behind the name
-  } catch {
-    return null;
   }
 }
 
@@ -190,5 +176,3 @@ function unlinkIfThere(path: string): void {
     if ((caught as NodeJS.ErrnoException).code !== "ENOENT") throw caught;
   }
 }
-
-const messageOf = (caught: unknown): string => (caught instanceof Error ? caught.message : String(caught));

@@ -1,11 +1,10 @@
 /** Dry run of startup steps for `--check`. Each step is undone at once, and reports the error that a start would. */
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
+import { messageOf } from "../../core/errors.js";
 import { checkListenAddress } from "../../runtime/node/address.js";
 import { OpsServer } from "../../runtime/ops-http.js";
 import { type Finding, obstacle, ok } from "./finding.js";
-
-const messageOf = (caught: unknown): string => (caught instanceof Error ? caught.message : String(caught));
 
 /** `load` loads the maps and programs of a start, and closes them. */
 export async function programsFinding(load: () => Promise<void>): Promise<Finding> {

@@ -2,6 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { release } from "node:os";
+import { orNull } from "../../core/errors.js";
 import { libbpfFile } from "../bpf/libbpf.js";
 import { type HookKind, hookKind } from "../bpf/tc-hook.js";
 import type { DriverFacts } from "../network/interface-driver.js";
@@ -56,13 +57,7 @@ export function serverFacts(): ServerFacts {
     tunError,
     hasIp: () => spawnSync("ip", ["-Version"]).error === undefined,
     hasNft: () => spawnSync("nft", ["--version"]).error === undefined,
-    sysctl: (path) => {
-      try {
-        return readFileSync(`/proc/sys/${path}`, "latin1").trim();
-      } catch {
-        return null;
-      }
-    },
+    sysctl: (path) => orNull(() => readFileSync(`/proc/sys/${path}`, "latin1").trim()),
   };
 }
 

@@ -7,6 +7,7 @@
  */
 import { execFileSync } from "node:child_process";
 import { constants, openSync, readFileSync } from "node:fs";
+import { orNull } from "../../core/errors.js";
 import { PacketBatch, WIRE_LINK } from "../../dataplane/packet-batch.js";
 import type { HostNetwork } from "../network/host-network.js";
 import { ipBatch } from "../network/ip-batch.js";
@@ -206,9 +207,5 @@ function removeQdisc(index: number): void {
 
 /** Returns the number of packets that an interface has dropped instead of sending them; 0 if it has disappeared. */
 function droppedAt(name: string): number {
-  try {
-    return Number(readFileSync(`/sys/class/net/${name}/statistics/tx_dropped`, "latin1"));
-  } catch {
-    return 0;
-  }
+  return orNull(() => Number(readFileSync(`/sys/class/net/${name}/statistics/tx_dropped`, "latin1"))) ?? 0;
 }

@@ -1,6 +1,6 @@
 /** Parser of "host:port" text for the operating system. IPv6 hosts are in brackets. */
 import { isIP } from "node:net";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError, messageOf } from "../../core/errors.js";
 
 export interface HostPort {
   /** Host without brackets. */
@@ -42,14 +42,9 @@ export function checkListenAddress(address: string, insecure: boolean): HostPort
 
 /** Converts the error of a failed bind. */
 export function bindError(address: string, caught: unknown): AnantaError {
-  const message = caught instanceof Error ? caught.message : String(caught);
-  if (message.includes("EADDRINUSE")) {
-    return new AnantaError("FAILED_PRECONDITION", `port ${address} is already in use`, { address }, { cause: caught });
-  }
-  return new AnantaError(
-    "FAILED_PRECONDITION",
-    `cannot listen at ${address}: ${message}`,
-    { address },
-    { cause: caught },
-  );
+  const message = messageOf(caught);
+  const problem = message.includes("EADDRINUSE")
+    ? `port ${address} is already in use`
+    : `cannot listen at ${address}: ${message}`;
+  return new AnantaError("FAILED_PRECONDITION", problem, { address }, { cause: caught });
 }

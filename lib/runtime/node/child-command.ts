@@ -5,6 +5,8 @@
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority } from "node:os";
+import { orNull } from "../../core/errors.js";
+import { processStat } from "./process-stat.js";
 
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /** Number of characters kept from each of stdout and stderr. */
@@ -88,7 +90,7 @@ function commandLine({ argv, user }: ChildCommand, groups: Map<string, string>):
 /** Returns wrapper commands that reset a negative nice value or OOM score adjustment, which a child would inherit. */
 function withoutPriority(): readonly string[] {
   const nice = getPriority();
-  const isSpared = Number(readProc(() => readFileSync("/proc/self/oom_score_adj", "latin1"))) < 0;
+  const isSpared = Number(orNull(() => readFileSync("/proc/self/oom_score_adj", "latin1"))) < 0;
   return [...(nice < 0 ? ["nice", "-n", String(-nice)] : []), ...(isSpared ? ["choom", "-n", "0", "--"] : [])];
 }
 
@@ -118,26 +120,16 @@ function killGroup(group: number): void {
 
 /** Process groups in the leader's session. A server has thousands of processes, so only newer pids are read. */
 function groupsOfSession(leader: number): ReadonlySet<number> {
-  const newest = Number(readProc(() => readFileSync("/proc/loadavg", "latin1"))?.split(" ")[4] ?? Infinity);
+  const newest = Number(orNull(() => readFileSync("/proc/loadavg", "latin1"))?.split(" ")[4] ?? Infinity);
   // Process ids wrap around.
   const isYounger = (id: number): boolean =>
     newest >= leader ? id > leader && id <= newest : id > leader || id <= newest;
   const groups = new Set<number>();
-  for (const id of (readProc(() => readdirSync("/proc")) ?? []).map(Number).filter(isYounger)) {
-    const stat = readProc(() => readFileSync(`/proc/${id}/stat`, "latin1")) ?? "";
-    const [, , group, session] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  for (const id of (orNull(() => readdirSync("/proc")) ?? []).map(Number).filter(isYounger)) {
+    const [, , group, session] = processStat(id) ?? [];
     if (Number(session) === leader) groups.add(Number(group));
   }
   return groups;
-}
-
-/** Null: the process has ended, or /proc hides the file. */
-function readProc<T>(read: () => T): T | null {
-  try {
-    return read();
-  } catch {
-    return null;
-  }
 }
 
 /** Returns the first non-empty line, without control characters, which could affect an operator's terminal. */

@@ -10,6 +10,7 @@
  */
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
+import { orNull } from "../../core/errors.js";
 import { PROCESS_BYTES } from "./memory-limit.js";
 
 /** Maximum numbers of connections, however high the limit of open files is. */
@@ -146,11 +147,8 @@ class Room {
 }
 
 function filesMax(): number {
-  try {
-    return Number(/^Max open files +(\d+)/m.exec(readFileSync("/proc/self/limits", "latin1"))?.[1] ?? FILES_UNKNOWN);
-  } catch {
-    return FILES_UNKNOWN; // not Linux
-  }
+  const limits = orNull(() => readFileSync("/proc/self/limits", "latin1")) ?? "";
+  return Number(/^Max open files +(\d+)/m.exec(limits)?.[1] ?? FILES_UNKNOWN);
 }
 
 /** This process's connection limit. Node.js raises RLIMIT_NOFILE to the hard limit at start, so it is read once. */

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { endianness } from "node:os";
 import { parseIpv4, parseIpv6 } from "../../core/address.js";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError, orNull } from "../../core/errors.js";
 import type { DatagramNetwork, DatagramSocket, Log } from "../env.js";
 import { type HostPort, bindError, checkListenAddress, formatHostPort, parseHostPort } from "./address.js";
 
@@ -97,13 +97,9 @@ function localAddress(address: string, port: number): string {
  * uses none of the threads that fsync needs.
  */
 function lostBy(table: string, local: string): number | null {
-  try {
-    for (const line of readFileSync(table, "utf8").split("\n")) {
-      const fields = line.trim().split(/\s+/);
-      if (fields[1] === local) return Number(fields.at(-1));
-    }
-  } catch {
-    // not Linux
+  for (const line of orNull(() => readFileSync(table, "utf8"))?.split("\n") ?? []) {
+    const fields = line.trim().split(/\s+/);
+    if (fields[1] === local) return Number(fields.at(-1));
   }
   return null;
 }

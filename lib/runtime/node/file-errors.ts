@@ -1,6 +1,6 @@
 /** Errors of the file system. Only ENOENT says that a file is absent: after any other error it may be intact. */
 import { statSync } from "node:fs";
-import { AnantaError } from "../../core/errors.js";
+import { AnantaError, messageOf } from "../../core/errors.js";
 
 export function systemCode(caught: unknown): string | undefined {
   return caught instanceof Error && "code" in caught && typeof caught.code === "string" ? caught.code : undefined;
@@ -34,10 +34,9 @@ export const mayPass = (caught: unknown): boolean =>
 
 export function storageFailure(verb: string, path: string, caught: unknown): AnantaError {
   if (caught instanceof AnantaError) return caught;
-  const reason = caught instanceof Error ? caught.message : String(caught);
   return new AnantaError(
     "STORAGE_FAILED",
-    `cannot ${verb} ${path}: ${reason}`,
+    `cannot ${verb} ${path}: ${messageOf(caught)}`,
     { path, reason: systemCode(caught) },
     { cause: caught },
   );

@@ -4,7 +4,7 @@
  * percent-encoded JSON.
  */
 import { Metadata, status as Status, type StatusObject } from "@grpc/grpc-js";
-import { AnantaError, type ErrorCode, type ErrorFacts } from "../../core/errors.js";
+import { AnantaError, type ErrorCode, type ErrorFacts, orNull } from "../../core/errors.js";
 import { trustEvents } from "./tls/trust-events.js";
 
 const STATUS_OF: Readonly<Record<ErrorCode, Status>> = {
@@ -209,13 +209,7 @@ function first(metadata: Metadata, key: string): string | undefined {
   return value === undefined ? undefined : value.toString();
 }
 
-function decoded(text: string): string {
-  try {
-    return decodeURIComponent(text);
-  } catch {
-    return text;
-  }
-}
+const decoded = (text: string): string => orNull(() => decodeURIComponent(text)) ?? text;
 
 function factsOf(metadata: Metadata): ErrorFacts {
   const text = first(metadata, FACTS_TRAILER);

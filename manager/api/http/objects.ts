@@ -1,5 +1,5 @@
 /** Objects as resources: each verb of HTTP in terms of the methods Get, List, Watch, Apply and Delete. */
-import { AnantaError } from "../../../lib/core/errors.js";
+import { AnantaError, nullIf } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { documentFromWire, wireFromDocuments, type WireObject } from "../../../lib/documents/wire.js";
 import { API_VERSION, type ObjectKind } from "../../../lib/objects/kinds.js";
@@ -147,12 +147,7 @@ async function write(
 }
 
 async function find(request: ananta.v1.GetRequest.$Properties, backend: Backend): Promise<WireObject | null> {
-  try {
-    return (await backend.call(operator.get, request)).object ?? null;
-  } catch (caught) {
-    if (AnantaError.from(caught).code === "NOT_FOUND") return null;
-    throw caught;
-  }
+  return (await backend.call(operator.get, request).catch(nullIf("NOT_FOUND")))?.object ?? null;
 }
 
 /** Validates the body as an object at this path. The body may leave out what the path says, but not contradict it. */

@@ -18,7 +18,7 @@
  */
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { assert } from "../../../lib/core/assert.js";
-import { AnantaError } from "../../../lib/core/errors.js";
+import { AnantaError, messageOf } from "../../../lib/core/errors.js";
 import type { Clock, Disk, Store, Timer } from "../../../lib/runtime/env.js";
 import type { Entry, HardState, SnapshotMeta } from "../core/types.js";
 import { chunkSetOf, storedSnapshotOf, type Meta, type SnapshotRecord, type Tail } from "./facts.js";
@@ -413,5 +413,5 @@ function writeFailure(what: string, cause: unknown): AnantaError {
 function reasonOf(cause: unknown): string {
   let error: unknown = cause;
   while (error instanceof Error && error.cause instanceof Error) error = error.cause;
-  return error instanceof Error ? error.message : String(error);
+  return messageOf(error);
 }

@@ -17,7 +17,7 @@ import { closeSync, constants, fstatSync, openSync, readFileSync } from "node:fs
 import { mkdir, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { z } from "zod";
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError, orNull } from "../../../core/errors.js";
 import { ALL_ROLES, type ServerRole } from "../../../core/join-token.js";
 import type { ReportedManagers } from "../../manager-list.js";
 import type { KeyedRole } from "../../role-keys.js";
@@ -144,13 +144,8 @@ function readManagers(folder: string): z.infer<typeof managerList> | null {
 }
 
 /** Returns null after any error: a caller that only looks for a Manager can try older addresses. */
-function listedManagers(folder: string): readonly string[] | null {
-  try {
-    return readManagers(folder)?.addresses ?? null;
-  } catch {
-    return null;
-  }
-}
+const listedManagers = (folder: string): readonly string[] | null =>
+  orNull(() => readManagers(folder))?.addresses ?? null;
 
 /** Returns the newest known API addresses of the Managers, this server's own Manager first. */
 export function knownManagers(folder: string): readonly string[] {

@@ -16,7 +16,7 @@
  */
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError, messageOf } from "../../../core/errors.js";
 import type { Log, Store, StoreCheck } from "../../env.js";
 import { ifAbsent, storageFailure, systemCode } from "../file-errors.js";
 import { StoreCopy } from "./store-copy.js";
@@ -124,7 +124,7 @@ async function putLogsBack(folder: string, copy: StoreCopy, logs: readonly strin
 
 function openFailure(folder: string, names: readonly string[], caught: unknown): AnantaError {
   const cause = caught instanceof Error && caught.cause !== undefined ? caught.cause : caught;
-  const told = cause instanceof Error ? cause.message : String(cause);
+  const told = messageOf(cause);
   const code = systemCode(cause);
   if (code === "LEVEL_LOCKED") {
     const message = `the store in ${folder} is in use by another process`;

@@ -1,7 +1,7 @@
 /** The certificates of a process: checked text of the three PEM files, ready for TLS. */
 import { createPrivateKey, type KeyObject, X509Certificate } from "node:crypto";
 import { createSecureContext, type SecureContext, type SecureContextOptions } from "node:tls";
-import { AnantaError } from "../../../core/errors.js";
+import { AnantaError, messageOf } from "../../../core/errors.js";
 import { type Identity, identityPath, parseIdentity } from "../../../core/identity.js";
 import type { CertificatePaths } from "./settings.js";
 
@@ -108,8 +108,7 @@ function contextOf(options: SecureContextOptions, { certificate }: CertificatePa
   try {
     return createSecureContext(options);
   } catch (caught) {
-    const reason = caught instanceof Error ? caught.message : String(caught);
-    throw invalid(`OpenSSL cannot use ${certificate}, its key and its CAs: ${reason}`, caught);
+    throw invalid(`OpenSSL cannot use ${certificate}, its key and its CAs: ${messageOf(caught)}`, caught);
   }
 }
 

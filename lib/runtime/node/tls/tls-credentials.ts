@@ -10,6 +10,7 @@ import { connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls, type SecureContext, type TLSSocket } from "node:tls";
 import { identityPath } from "../../../core/identity.js";
 import type { Clock } from "../../env.js";
+import { systemCode } from "../file-errors.js";
 import { connectionProblem } from "../grpc-status.js";
 import type { TlsOptions } from "./certificate-store.js";
 import { checkPeer } from "./peer-check.js";
@@ -137,14 +138,12 @@ function tcpConnection(host: string, port: number): Promise<Socket> {
   });
 }
 
-const codeOf = (caught: unknown): unknown => (caught instanceof Error && "code" in caught ? caught.code : null);
-
 /** True if the answer to the handshake was not TLS. */
 const isPlainText = (caught: unknown): boolean =>
-  ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"].includes(String(codeOf(caught)));
+  ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"].includes(String(systemCode(caught)));
 
 /**
  * True if the connection was closed during the handshake. A plain-text server may close it before its first bytes
  * reach the client.
  */
-const isClosed = (caught: unknown): boolean => ["ECONNRESET", "EPIPE"].includes(String(codeOf(caught)));
+const isClosed = (caught: unknown): boolean => ["ECONNRESET", "EPIPE"].includes(String(systemCode(caught)));
