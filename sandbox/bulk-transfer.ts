@@ -10,6 +10,7 @@
  */
 import { createHash, type Hash } from "node:crypto";
 import type { IpAddress, Port } from "../lib/core/brands.js";
+import { entryOf } from "../lib/core/maps.js";
 import type { Random } from "../lib/core/random.js";
 import type { Endpoint, TcpApplication, TcpHandle } from "./endpoints/endpoint.js";
 import { line, LineReader } from "./endpoints/identity-server.js";
@@ -35,9 +36,7 @@ export class HashServer implements TcpApplication {
   }
 
   #stateOf(connection: TcpHandle): { readonly hash: Hash; bytes: number } {
-    let state = this.#connections.get(connection);
-    if (state === undefined) this.#connections.set(connection, (state = { hash: createHash("sha256"), bytes: 0 }));
-    return state;
+    return entryOf(this.#connections, connection, () => ({ hash: createHash("sha256"), bytes: 0 }));
   }
 }
 

@@ -2,6 +2,7 @@
  * Names of the site's VIPs: "web.shop.ZONE" for the VIP "web" of the tenant "shop". VIPs of the tenant "default" also
  * have the short name "web.ZONE". Names of VIPs and tenants are always labels of DNS (state/objects.ts).
  */
+import { addMember, deleteMember } from "../../lib/core/maps.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import type { AnyStoredObject } from "../state/objects.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
@@ -39,8 +40,8 @@ export class VipNames implements NameSource {
       for (const { ref, change } of value.objects) {
         if (ref.kind !== "Vip" || change === "unchanged") continue;
         this.revision++;
-        if (change === "created") this.#add(ref);
-        else if (change === "deleted") this.#remove(ref);
+        if (change === "created") addMember(this.#tenants, ref.tenant, ref.name);
+        else if (change === "deleted") deleteMember(this.#tenants, ref.tenant, ref.name);
       }
     }
   }
@@ -49,20 +50,8 @@ export class VipNames implements NameSource {
   restored(): void {
     this.revision++;
     this.#tenants.clear();
-    for (const object of this.#options.state.objects("Vip", null)) if (isNamed(object)) this.#add(object.ref);
-  }
-
-  #add({ tenant, name }: ObjectRef): void {
-    const names = this.#tenants.get(tenant);
-    if (names === undefined) this.#tenants.set(tenant, new Set([name]));
-    else names.add(name);
-  }
-
-  /** Idempotent, because a VIP may be deleted again while its deletion is under way. */
-  #remove({ tenant, name }: ObjectRef): void {
-    const names = this.#tenants.get(tenant);
-    names?.delete(name);
-    if (names?.size === 0) this.#tenants.delete(tenant);
+    for (const object of this.#options.state.objects("Vip", null))
+      if (isNamed(object)) addMember(this.#tenants, object.ref.tenant, object.ref.name);
   }
 
   hasNamesBelow(name: string): boolean {

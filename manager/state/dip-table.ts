@@ -9,6 +9,7 @@
 import { familyOf } from "../../lib/core/address.js";
 import { assert } from "../../lib/core/assert.js";
 import type { DipId, HostId, IpAddress, PoolId, Port } from "../../lib/core/brands.js";
+import { addMember, deleteMember, entryOf } from "../../lib/core/maps.js";
 import { given } from "../../lib/core/present.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { IdTable } from "./id-table.js";
@@ -116,9 +117,7 @@ export class DipTable {
     };
     this.#records.put(dipId, record);
     this.#byKey.set(keyOf(tenant, address), record);
-    const namesakes = this.#byAddress.get(address);
-    if (namesakes === undefined) this.#byAddress.set(address, [record]);
-    else namesakes.push(record);
+    entryOf(this.#byAddress, address, () => []).push(record);
     return record;
   }
 
@@ -154,7 +153,7 @@ export class DipTable {
     this.#records.put(record.dipId, record);
     if (place === null) return record;
     (member.carriers ??= new Map()).set(place.hostId, record);
-    this.#carriers.set(place.hostId, (this.#carriers.get(place.hostId) ?? new Set()).add(record));
+    addMember(this.#carriers, place.hostId, record);
     return record;
   }
 
@@ -167,8 +166,7 @@ export class DipTable {
   endCarrier(carrier: DipRecord): void {
     const hostId = carrier.hostId!; // a carrier DIP has a host until it ends
     carrier.member?.carriers?.delete(hostId);
-    this.#carriers.get(hostId)?.delete(carrier);
-    if (this.#carriers.get(hostId)?.size === 0) this.#carriers.delete(hostId);
+    deleteMember(this.#carriers, hostId, carrier);
     this.setPools(carrier, []);
     this.place(carrier, null);
     carrier.isReplaced = true;

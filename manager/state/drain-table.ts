@@ -9,6 +9,7 @@
  * Then the record is removed.
  */
 import type { DipId, PoolId, Port } from "../../lib/core/brands.js";
+import { addMember, deleteMember, entryOf } from "../../lib/core/maps.js";
 import { byNumber } from "./order.js";
 
 /**
@@ -64,12 +65,10 @@ export class DrainTable {
   put(drain: Drain): void {
     const { poolId, dipId } = drain;
     this.remove(poolId, dipId);
-    const pool = this.#byPool.get(poolId) ?? new Map<DipId, Drain>();
-    this.#byPool.set(poolId, pool);
-    pool.set(dipId, drain);
+    entryOf(this.#byPool, poolId, () => new Map()).set(dipId, drain);
     if (drain.leftPort !== null) {
       this.#left += 1;
-      this.#leftBy.set(dipId, (this.#leftBy.get(dipId) ?? new Set()).add(poolId));
+      addMember(this.#leftBy, dipId, poolId);
     }
     this.#nextMs = undefined;
   }
@@ -82,9 +81,7 @@ export class DrainTable {
     if (pool.size === 0) this.#byPool.delete(poolId);
     if (drain.leftPort !== null) {
       this.#left -= 1;
-      const pools = this.#leftBy.get(dipId);
-      pools?.delete(poolId);
-      if (pools?.size === 0) this.#leftBy.delete(dipId);
+      deleteMember(this.#leftBy, dipId, poolId);
     }
     this.#nextMs = undefined;
     return true;

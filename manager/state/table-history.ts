@@ -9,6 +9,7 @@
  * which the owners of a slot last owned it stays the same.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
+import { addMember, deleteMember, entryOf } from "../../lib/core/maps.js";
 import type { TableMember } from "../../lib/dataplane/host-items.js";
 
 /**
@@ -104,8 +105,7 @@ export class TableHistory {
   #replace(pool: PoolTables): void {
     const { poolId } = pool;
     const left = new Set(this.tablesOf(poolId).map(({ members }) => members));
-    const owners = this.#ownersByPool.get(poolId) ?? new Map<DipId, number>();
-    this.#ownersByPool.set(poolId, owners);
+    const owners = entryOf(this.#ownersByPool, poolId, () => new Map<DipId, number>());
     this.#pools.set(poolId, pool);
     for (const { members } of pool.tables) if (!left.delete(members)) this.#count(poolId, owners, members);
     for (const members of left) this.#discount(poolId, owners, members);
@@ -115,10 +115,7 @@ export class TableHistory {
     for (const { dipId } of set) {
       const sets = owners.get(dipId) ?? 0;
       owners.set(dipId, sets + 1);
-      if (sets > 0) continue;
-      const pools = this.#poolsByDip.get(dipId);
-      if (pools === undefined) this.#poolsByDip.set(dipId, new Set([poolId]));
-      else pools.add(poolId);
+      if (sets === 0) addMember(this.#poolsByDip, dipId, poolId);
     }
   }
 
@@ -130,9 +127,7 @@ export class TableHistory {
         continue;
       }
       owners.delete(dipId);
-      const pools = this.#poolsByDip.get(dipId);
-      pools?.delete(poolId);
-      if (pools?.size === 0) this.#poolsByDip.delete(dipId);
+      deleteMember(this.#poolsByDip, dipId, poolId);
     }
   }
 }

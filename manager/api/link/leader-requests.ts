@@ -15,6 +15,7 @@
  * (I4) A new leader gets all other requests before those for SNAT ports.
  */
 import { AnantaError } from "../../../lib/core/errors.js";
+import { addMember, deleteMember } from "../../../lib/core/maps.js";
 import type { Clock, Timer } from "../../../lib/runtime/env.js";
 import { Executor } from "../../seda/executor.js";
 import { Stage, type StageEvent, type StageReading } from "../../seda/stage.js";
@@ -117,10 +118,7 @@ export class LeaderRequests {
         isUncertain: false,
         resolve,
       };
-      const sweep = sweepOf(request);
-      const others = this.#pending.get(sweep);
-      if (others === undefined) this.#pending.set(sweep, new Set([request]));
-      else others.add(request);
+      addMember(this.#pending, sweepOf(request), request);
       this.#sweep ??= this.#clock.setTimer(SWEEP_MS, () => this.#expire());
       this.#route(request);
     });
@@ -225,11 +223,8 @@ export class LeaderRequests {
 
   #finish(request: PendingRequest, result: CommandResult): void {
     const { resolve } = request;
-    const sweep = sweepOf(request);
-    const requests = this.#pending.get(sweep);
     request.resolve = null;
-    requests?.delete(request);
-    if (requests?.size === 0) this.#pending.delete(sweep);
+    deleteMember(this.#pending, sweepOf(request), request);
     this.#waiting.delete(request);
     resolve?.(result);
   }

@@ -9,6 +9,7 @@ import { crc32 } from "node:zlib";
 import { assertNever } from "../../../lib/core/assert.js";
 import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import { given } from "../../../lib/core/present.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decodeMembership, encodeMembership } from "../core/membership-codec.js";
@@ -22,13 +23,8 @@ export type WireFrame = ananta.raft.v1.Frame;
 
 const remembered = new WeakMap<PeerMessage, Uint8Array>(); // (C1)
 
-export function encodeMessage(message: PeerMessage): Uint8Array {
-  const known = remembered.get(message);
-  if (known !== undefined) return known;
-  const bytes = wire.Frame.encode(toWire(message)).finish();
-  remembered.set(message, bytes);
-  return bytes;
-}
+export const encodeMessage = (message: PeerMessage): Uint8Array =>
+  entryOf(remembered, message, () => wire.Frame.encode(toWire(message)).finish());
 
 const age = (ticks: number | null): number => (ticks === null ? 0 : ticks + 1);
 

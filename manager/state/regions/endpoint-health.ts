@@ -8,6 +8,7 @@
  * (E2) The first result counts at once. An endpoint without a record has not been checked yet.
  */
 import * as field from "../commands/command-fields.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import { byText } from "../order.js";
 import type { GlobalEndpointSpec } from "../../../lib/objects/global-endpoint.js";
 
@@ -82,13 +83,7 @@ export class EndpointHealthTable {
   }
 
   put(tenant: string, name: string, endpoint: string, health: EndpointHealth): void {
-    const key = `${tenant}/${name}`;
-    let endpoints = this.#records.get(key);
-    if (endpoints === undefined) {
-      endpoints = new Map();
-      this.#records.set(key, endpoints);
-    }
-    endpoints.set(endpoint, health);
+    entryOf(this.#records, `${tenant}/${name}`, () => new Map()).set(endpoint, health);
     this.revision += 1;
   }
 

@@ -12,6 +12,7 @@
  * (I4) Counts match the states of the ranges.
  */
 import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
+import { addMember, deleteMember } from "../../../lib/core/maps.js";
 import { BeforeImages } from "../snapshot/before-images.js";
 import { byAddress, inOrderOfAddress } from "../order.js";
 import type { VipLending } from "./outbound-index.js";
@@ -169,12 +170,7 @@ export class SnatAllocator {
       owned: count,
       reserved: space.shortfall - shortfall,
     });
-    let spaces = this.#spacesOfDip.get(dip);
-    if (spaces === undefined) {
-      spaces = new Set();
-      this.#spacesOfDip.set(dip, spaces);
-    }
-    spaces.add(space);
+    addMember(this.#spacesOfDip, dip, space);
     return { vip: space.vip, protocol: space.protocol, range: first, count };
   }
 
@@ -226,10 +222,7 @@ export class SnatAllocator {
       owned: -count,
       reserved: space.shortfall - shortfall,
     });
-    if (space.ownedBy(dip) > 0) return;
-    const spaces = this.#spacesOfDip.get(dip);
-    spaces?.delete(space);
-    if (spaces?.size === 0) this.#spacesOfDip.delete(dip);
+    if (space.ownedBy(dip) === 0) deleteMember(this.#spacesOfDip, dip, space);
   }
 
   /** Ends every quarantine that is over. */

@@ -12,6 +12,7 @@
  * time (`claims`).
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import { byAddress, byNumber } from "../order.js";
 import type { SnatProtocol } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
@@ -48,12 +49,7 @@ export class Recalls {
   }
 
   put(recall: Recall): void {
-    let recalls = this.#ofDips.get(recall.dip);
-    if (recalls === undefined) {
-      recalls = new Map();
-      this.#ofDips.set(recall.dip, recalls);
-    }
-    recalls.set(name(recall, recall.range), recall);
+    entryOf(this.#ofDips, recall.dip, () => new Map()).set(name(recall, recall.range), recall);
     this.#touched.add(recall.dip);
   }
 
@@ -86,8 +82,7 @@ export class Recalls {
 
   /** Restores a recall from a snapshot. */
   putSurplus(space: PortSpace, recall: SurplusRecall): void {
-    const recalls = this.#surplus.get(space) ?? new Map<DipId, SurplusRecall>();
-    this.#surplus.set(space, recalls.set(recall.dip, recall));
+    entryOf(this.#surplus, space, () => new Map()).set(recall.dip, recall);
     this.#touched.add(recall.dip);
   }
 

@@ -4,6 +4,7 @@
  * stored once, for all members, and become items of a DIP when they are read.
  */
 import type { DipId } from "../../../lib/core/brands.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import type {
   HostEndpointItem,
   HostItem,
@@ -69,10 +70,8 @@ export class MemberRows {
     variant: number | string,
     create: () => readonly MemberRow[],
   ): readonly MemberRow[] {
-    let lists = this.#byVersion.get(version);
-    if (lists === undefined) this.#byVersion.set(version, (lists = new Map<string, Variant[]>()));
-    let variants = lists.get(name);
-    if (variants === undefined) lists.set(name, (variants = []));
+    const lists = entryOf(this.#byVersion, version, () => new Map());
+    const variants = entryOf(lists, name, () => []);
     for (const known of variants) if (known.variant === variant) return known.rows;
     if (variants.length === VARIANTS_MAX) variants.shift();
     const rows = create();

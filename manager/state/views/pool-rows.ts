@@ -10,6 +10,7 @@
  * between are merged.
  */
 import type { HostId, PoolId } from "../../../lib/core/brands.js";
+import { addMember, deleteMember, entryOf } from "../../../lib/core/maps.js";
 import { type Digest, EMPTY_DIGEST, xorDigests } from "../../../lib/dataplane/digest.js";
 import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { View } from "./view.js";
@@ -36,7 +37,7 @@ export class PoolRows {
     const changes = view.takeChanges();
     const upserts = entered.length === 0 ? [] : [...view.walk([])].map(upsertOf);
     for (const host of left) {
-      this.#poolsOf(host).delete(pool);
+      deleteMember(this.#poolsByHost, host, pool);
       this.#addChanges(host, removals);
     }
     if (hosts.size === 0) {
@@ -47,7 +48,7 @@ export class PoolRows {
     if (changes.length > 0)
       for (const host of hosts) if (before?.hosts.has(host) === true) this.#addChanges(host, changes);
     for (const host of entered) {
-      this.#poolsOf(host).add(pool);
+      addMember(this.#poolsByHost, host, pool);
       this.#addChanges(host, upserts);
     }
     return changes.length > 0 ? [...hosts, ...left] : [...entered, ...left];
@@ -84,16 +85,8 @@ export class PoolRows {
     this.#poolsByHost.delete(host);
   }
 
-  #poolsOf(host: HostId): Set<PoolId> {
-    const pools = this.#poolsByHost.get(host) ?? new Set();
-    this.#poolsByHost.set(host, pools);
-    return pools;
-  }
-
   #addChanges(host: HostId, changes: readonly HostChange[]): void {
-    const waiting = this.#changes.get(host);
-    if (waiting === undefined) this.#changes.set(host, [changes]);
-    else waiting.push(changes);
+    entryOf(this.#changes, host, () => []).push(changes);
   }
 }
 
