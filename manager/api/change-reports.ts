@@ -5,7 +5,8 @@ import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
-import type { ChangeFilter, ChangeHistory } from "../history/change-history.js";
+import type { ChangeFilter } from "../history/change-history.js";
+import type { StoredHistory } from "../history/stored-history.js";
 import { noPage } from "./objects/pages.js";
 import { budget } from "./commit.js";
 import type { Parts } from "./parts.js";
@@ -19,7 +20,7 @@ const PAGE_CHANGES = 500;
 
 export async function readHistory({ replica }: Parts, request: Request, call: CallContext): Promise<Response> {
   const before = indexOfPage(request.page);
-  const history = openHistory(replica.changes());
+  const history = usableHistory(replica.changes(), "history of changes");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const limit = Math.min(request.limit || PAGE_CHANGES, PAGE_CHANGES);
   const { changes, next } = await history.find(filterOf(request), before, limit);
@@ -27,10 +28,11 @@ export async function readHistory({ replica }: Parts, request: Request, call: Ca
   return { changes: [...changes], gaps, nextPage: next === null ? "" : String(next), index, ageMs };
 }
 
-function openHistory(history: ChangeHistory | null): ChangeHistory {
+/** Throws STORAGE_FAILED if the history is missing or has failed. */
+export function usableHistory<History extends StoredHistory>(history: History | null, name: string): History {
   const failure = history === null ? "it cannot be opened" : history.failure?.message;
   if (history !== null && failure === undefined) return history;
-  throw new AnantaError("STORAGE_FAILED", `this replica has no history of changes: ${failure ?? ""}; ask another one`);
+  throw new AnantaError("STORAGE_FAILED", `this replica has no ${name}: ${failure ?? ""}; ask another one`);
 }
 
 function filterOf({ kind, tenant, name, actor, fromMs, untilMs }: Request): ChangeFilter {

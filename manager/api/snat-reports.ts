@@ -11,6 +11,7 @@ import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { SnatShare } from "../state/state-machine.js";
 import { FIRST_RANGE, PORTS_PER_RANGE, rangeOfPort, SNAT_PROTOCOLS } from "../state/snat/port-ranges.js";
+import { usableHistory } from "./change-reports.js";
 import { budget } from "./commit.js";
 import { readPoint } from "./read-state.js";
 import { snat } from "./methods.js";
@@ -54,7 +55,7 @@ export const who: SnatHandlers["who"] = async ({ replica }, request, call) => {
     throw new AnantaError("INVALID_ARGUMENT", `port: ${port} is not a SNAT port; those are ${PORT_MIN} to ${PORT_MAX}`);
   const protocols = request.protocol ? [checkProtocol(request.protocol, "protocol")] : SNAT_PROTOCOLS;
   const atMs = request.atMs;
-  const history = openHistory(replica);
+  const history = usableHistory(replica.history(), "ownership history");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const intervals: Interval[] = [];
   for (const protocol of protocols) {
@@ -118,7 +119,7 @@ export const forecastUsage: SnatHandlers["forecast"] = async ({ replica }, reque
   const vip = optionalAddress(request.vip, "vip");
   const windowMs = seconds(request.windowSeconds, "window_seconds", WINDOW_SECONDS) * 1_000;
   const horizonMs = seconds(request.horizonSeconds, "horizon_seconds", HORIZON_SECONDS) * 1_000;
-  const history = openHistory(replica);
+  const history = usableHistory(replica.history(), "ownership history");
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const nowMs = replica.env.clock.wallMs();
   const past = stockPoints(await history.stockSince(nowMs - windowMs));
@@ -189,13 +190,6 @@ async function pastOwners(history: OwnershipHistory, space: Space, range: number
     untilIndex: owner.untilIndex,
     state: "ended",
   }));
-}
-
-function openHistory(replica: ReplicaView): OwnershipHistory {
-  const history = replica.history();
-  const failure = history === null ? "it cannot be opened" : history.failure?.message;
-  if (history !== null && failure === undefined) return history;
-  throw new AnantaError("STORAGE_FAILED", `this replica has no ownership history: ${failure ?? ""}; ask another one`);
 }
 
 const covers = ({ fromMs, untilMs }: Interval, atMs: number): boolean =>

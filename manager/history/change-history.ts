@@ -13,16 +13,15 @@
  * (H4) A full history evicts the oldest changes of the account that has the most (`audit-shares.ts`).
  */
 import type { LogIndex } from "../../lib/core/brands.js";
-import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { AppliedBatch } from "../state/commands/results.js";
 import { AuditShares, type ChangeId } from "./audit-shares.js";
 import { changesOf, type Change, type StateAfter } from "./changes.js";
 import { ConfirmedTime } from "./confirmed-time.js";
-import { bytes, endOf, gapKey, THROUGH_KEY, type HistoryGap } from "./history-keys.js";
+import { bytes, gapKey, THROUGH_KEY, type HistoryGap, keysWith } from "./history-keys.js";
 import { putRecord, readRecord, readRecords } from "./records.js";
-import { type HistoryOptions, StoredHistory, unreadable } from "./stored-history.js";
+import { type HistoryOptions, StoredHistory, type OpenOptions, unreadable } from "./stored-history.js";
 
 export interface AuditSettings {
   /** Age in ms at which changes are removed. */
@@ -59,7 +58,7 @@ const pad = (value: number, digits: number): string => String(value).padStart(di
 const PREFIX = "change/";
 const entryKey = (index: LogIndex): string => `${PREFIX}${pad(index, 16)}/`;
 const keyOf = ({ index, position }: ChangeId): string => `${entryKey(index)}${pad(position, 6)}`;
-const ALL = { gte: bytes(PREFIX), lt: bytes(endOf(PREFIX)) };
+const ALL = keysWith(PREFIX);
 
 export class ChangeHistory extends StoredHistory {
   readonly #settings: AuditSettings;
@@ -88,13 +87,7 @@ export class ChangeHistory extends StoredHistory {
   }
 
   /** Opens the store. Rejects with STORAGE_LOCKED, STORAGE_DAMAGED or STORAGE_FAILED. */
-  static async open(options: {
-    readonly disk: Disk;
-    readonly clock: Clock;
-    readonly log: Log;
-    readonly folder: string;
-    readonly settings: AuditSettings;
-  }): Promise<ChangeHistory> {
+  static async open(options: OpenOptions<AuditSettings>): Promise<ChangeHistory> {
     await options.disk.makeFolder(options.folder);
     const store = await options.disk.openStore(`${options.folder}/changes`);
     try {
@@ -102,7 +95,7 @@ export class ChangeHistory extends StoredHistory {
       let count = 0;
       for await (const _key of store.keys(ALL)) count++;
       const gaps: HistoryGap[] = [];
-      for await (const [, value] of readRecords(store, options.log, { gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
+      for await (const [, value] of readRecords(store, options.log, keysWith("gap/")))
         gaps.push(JSON.parse(value) as HistoryGap);
       return new ChangeHistory({ ...options, store }, { through, count, gaps });
     } catch (cause) {
@@ -138,11 +131,6 @@ export class ChangeHistory extends StoredHistory {
     const gap = { fromIndex: this.#through, untilIndex: index, fromMs: this.#wallMs, untilMs: this.clock.wallMs() };
     this.#through = index;
     this.#gaps = [...this.#gaps, gap];
-    this.schedule();
-  }
-
-  /** Records the current index before a snapshot of the state is made, because a restart may begin there. */
-  saved(): void {
     this.schedule();
   }
 

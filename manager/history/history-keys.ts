@@ -95,3 +95,6 @@ export interface HistoryGap {
 
 /** First key after all keys with the prefix. */
 export const endOf = (prefix: string): string => `${prefix}\uffff`;
+
+/** Range of the keys with the prefix. */
+export const keysWith = (prefix: string) => ({ gte: bytes(prefix), lt: bytes(endOf(prefix)) });

@@ -13,7 +13,6 @@
  */
 import type { DipId, LogIndex } from "../../lib/core/brands.js";
 import { given } from "../../lib/core/present.js";
-import type { Clock, Disk, Log } from "../../lib/runtime/env.js";
 import { nextTurn } from "../slices.js";
 import type { Dip } from "../state/objects.js";
 import type { AppliedBatch } from "../state/commands/results.js";
@@ -29,6 +28,7 @@ import {
   endedPrefix,
   endOf,
   gapKey,
+  keysWith,
   markKey,
   numberIn,
   stockKey,
@@ -37,8 +37,8 @@ import {
   type HistoryGap,
   type Space,
 } from "./history-keys.js";
-import { putRecord, readRecord, readRecords } from "./records.js";
-import { type HistoryOptions, StoredHistory, unreadable } from "./stored-history.js";
+import { type HistoryRecord, putRecord, readRecord, readRecords } from "./records.js";
+import { type HistoryOptions, StoredHistory, type OpenOptions, unreadable } from "./stored-history.js";
 
 export interface HistorySettings {
   /** Age in ms at which intervals are removed. */
@@ -72,16 +72,11 @@ interface Bucket {
   records: number;
 }
 
-interface Write {
-  readonly key: string;
-  readonly value: string;
-}
-
 export class OwnershipHistory extends StoredHistory {
   readonly #settings: HistorySettings;
   #buckets: Bucket[] = [];
   #gaps: HistoryGap[] = [];
-  #pending: Write[] = [];
+  #pending: HistoryRecord[] = [];
   #through: LogIndex;
   #markedMs = -Infinity;
   /** Wall clock in ms before which samples and marks are removed. */
@@ -98,26 +93,17 @@ export class OwnershipHistory extends StoredHistory {
   }
 
   /** Opens the store. Rejects with STORAGE_LOCKED, STORAGE_DAMAGED or STORAGE_FAILED. */
-  static async open(options: {
-    readonly disk: Disk;
-    readonly clock: Clock;
-    readonly log: Log;
-    readonly folder: string;
-    readonly settings: HistorySettings;
-  }): Promise<OwnershipHistory> {
+  static async open(options: OpenOptions<HistorySettings>): Promise<OwnershipHistory> {
     await options.disk.makeFolder(options.folder);
     const store = await options.disk.openStore(`${options.folder}/ownership`);
     try {
       const through = Number(await readRecord(store, options.log, THROUGH_KEY)) as LogIndex;
       const history = new OwnershipHistory({ ...options, store, through });
-      for await (const [key, value] of readRecords(store, options.log, {
-        gte: bytes("bucket/"),
-        lt: bytes(endOf("bucket/")),
-      })) {
+      for await (const [key, value] of readRecords(store, options.log, keysWith("bucket/"))) {
         history.#buckets.push({ ...(JSON.parse(value) as Omit<Bucket, "id">), id: numberIn(key) });
       }
       history.#wallMs = await history.#wallBefore(Number.MAX_SAFE_INTEGER as LogIndex);
-      for await (const [, value] of readRecords(store, options.log, { gte: bytes("gap/"), lt: bytes(endOf("gap/")) }))
+      for await (const [, value] of readRecords(store, options.log, keysWith("gap/")))
         history.#gaps.push(JSON.parse(value) as HistoryGap);
       return history;
     } catch (cause) {
@@ -143,7 +129,7 @@ export class OwnershipHistory extends StoredHistory {
     this.#through = batch.index;
     if (Math.abs(wallMs - this.#markedMs) >= MARK_MS) {
       this.#markedMs = wallMs;
-      this.#put({ key: markKey(batch.index), value: String(wallMs) });
+      this.#put(markKey(batch.index), String(wallMs));
     }
     for (const ended of batch.ended) this.#end(ended, batch.index, wallMs, dip(ended.dip));
   }
@@ -158,17 +144,12 @@ export class OwnershipHistory extends StoredHistory {
     this.log.warn("ownership history has a gap", { from: gap.fromIndex, until: index });
     this.#through = index;
     this.#gaps.push(gap);
-    this.#put({ key: gapKey(index), value: JSON.stringify(gap) });
-  }
-
-  /** Records the current index before a snapshot of the state is made, because a restart may begin there. */
-  saved(): void {
-    this.schedule();
+    this.#put(gapKey(index), JSON.stringify(gap));
   }
 
   /** Records the port usage at `wallMs`. */
   recordStock(wallMs: number, sample: string): void {
-    this.#put({ key: stockKey(wallMs), value: sample });
+    this.#put(stockKey(wallMs), sample);
   }
 
   /** Samples from `sinceMs` on, the oldest first. */
@@ -193,18 +174,10 @@ export class OwnershipHistory extends StoredHistory {
     const found: PastOwner[] = [];
     for (const { id } of this.#buckets) {
       for (const block of blocksAround(range)) {
-        const prefix = blockPrefix(id, space, block);
-        for await (const [key, value] of readRecords(this.store, this.log, {
-          gte: bytes(prefix),
-          lt: bytes(endOf(prefix)),
-        })) {
+        const keys = keysWith(blockPrefix(id, space, block));
+        for await (const [key, value] of readRecords(this.store, this.log, keys)) {
           const record = JSON.parse(value) as EndedRecord;
-          found.push({
-            ...record,
-            first: block.first,
-            count: 1 << block.size,
-            untilIndex: numberIn(key) as LogIndex,
-          });
+          found.push({ ...record, first: block.first, count: 1 << block.size, untilIndex: numberIn(key) as LogIndex });
         }
       }
     }
@@ -218,8 +191,7 @@ export class OwnershipHistory extends StoredHistory {
     // The time of the grant is added when the record is written, because the marks are in the store.
     const backend = given({ name: dip?.name, identity: dip?.identity });
     const record = { tenant: dip?.tenant ?? "", dip: dip?.address ?? "", ...backend, fromIndex: grantedIndex, untilMs };
-    for (const block of blocks)
-      this.#put({ key: endedKey(bucket.id, ended, block, untilIndex), value: JSON.stringify(record) });
+    for (const block of blocks) this.#put(endedKey(bucket.id, ended, block, untilIndex), JSON.stringify(record));
   }
 
   #bucket({ wallMs, index }: { readonly wallMs: number; readonly index: LogIndex }, more: number): Bucket {
@@ -238,25 +210,20 @@ export class OwnershipHistory extends StoredHistory {
       this.#buckets.push(newest);
     }
     newest.records += more;
-    this.#put({
-      key: bucketKey(newest.id),
-      value: JSON.stringify(newest),
-    });
+    this.#put(bucketKey(newest.id), JSON.stringify(newest));
     return newest;
   }
 
-  #put(write: Write): void {
+  #put(key: string, value: string): void {
     if (this.failure !== null) return;
-    this.#pending.push(write);
+    this.#pending.push([key, value]);
     this.schedule();
   }
 
   protected async write(): Promise<void> {
-    const writes = this.#pending;
-    const through = this.#through;
+    const last = new Map(this.#pending);
     this.#pending = [];
-    const last = new Map(writes.map(({ key, value }) => [key, value]));
-    last.set(THROUGH_KEY, String(through));
+    last.set(THROUGH_KEY, String(this.#through));
     await this.#addStarts(last);
     await this.store.batch(await this.#encoded(last));
     await this.#forget();
@@ -321,7 +288,7 @@ export class OwnershipHistory extends StoredHistory {
       if (next.beganMs > cutoffMs && records <= this.#settings.recordsMax) return;
       this.#buckets = this.#buckets.slice(1);
       records -= oldest.records;
-      await this.store.clear({ gte: bytes(endedPrefix(oldest.id)), lt: bytes(endOf(endedPrefix(oldest.id))) });
+      await this.store.clear(keysWith(endedPrefix(oldest.id)));
       await this.store.clear({ gte: bytes(markKey(0)), lt: bytes(markKey(next.beganIndex)) });
       await this.store.clear({ gte: bytes(stockKey(0)), lt: bytes(stockKey(next.beganMs)) });
       await this.store.del(bytes(bucketKey(oldest.id)));

@@ -3,7 +3,7 @@
  * failure nothing more is written, and the replica continues without the history.
  */
 import { AnantaError } from "../../lib/core/errors.js";
-import type { Clock, Log, Store, Timer } from "../../lib/runtime/env.js";
+import { type Clock, type Log, type Store, type Timer, type Disk } from "../../lib/runtime/env.js";
 import { type HistoryRecord, readRecords } from "./records.js";
 
 /**
@@ -16,6 +16,12 @@ export interface HistoryOptions {
   readonly store: Store;
   readonly clock: Clock;
   readonly log: Log;
+}
+
+export interface OpenOptions<Settings> extends Omit<HistoryOptions, "store"> {
+  readonly disk: Disk;
+  readonly folder: string;
+  readonly settings: Settings;
 }
 
 /** Error for a history that cannot be opened. After an I/O error it may be intact, and is not called damaged. */
@@ -45,6 +51,11 @@ export abstract class StoredHistory {
   /** Reason why nothing is written any more, or null. */
   get failure(): AnantaError | null {
     return this.#failure;
+  }
+
+  /** Records the current index before a snapshot of the state is made, because a restart may begin there. */
+  saved(): void {
+    this.schedule();
   }
 
   /** Schedules a write. */
