@@ -78,6 +78,16 @@ export function statusOf(error: AnantaError): WireStatus {
   return { code: STATUS_OF[error.code], details: sendable(error.message), metadata: trailersOf(error) };
 }
 
+/** Headers that begin the answer to a call. */
+export const ANSWER_HEADERS = { ":status": 200, "content-type": "application/grpc+proto" };
+
+/** Headers that answer a call with `error` and no message, for servers without grpc-js. */
+export function errorHeaders(error: AnantaError) {
+  const { code, details, metadata } = statusOf(error);
+  const status = { "grpc-status": String(code), "grpc-message": encodeURI(details) };
+  return { ...ANSWER_HEADERS, ...status, ...metadata.toHttp2Headers() };
+}
+
 /**
  * Trailers that end a stream with an error but with status OK. grpc-js delivers any other status at once and drops
  * messages received before it. Our own clients announce that they read the error from the trailers (`ANNOUNCEMENT`);

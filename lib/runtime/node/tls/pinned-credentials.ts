@@ -3,21 +3,19 @@
  * pinned CA; the Manager sends the CA's certificate along. No request is sent before that check. Validity periods are
  * not checked, so that the Manager can tell a server that its clock is wrong.
  */
-import { CallCredentials, ChannelCredentials } from "@grpc/grpc-js";
 import { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { connect, type TLSSocket } from "node:tls";
 import { pinOf } from "../../key-proof.js";
 import { connectionProblem } from "../grpc-status.js";
 import { identityOf } from "./certificates.js";
+import { type Connected, HandshakeCredentials } from "./handshake-credentials.js";
 import { ENROLMENT_SERVER_NAME } from "./unauthenticated-server.js";
-
-type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 
 /** Pin that trusts any server. Only for calls that send no secret and whose answer is verified by its signatures. */
 export const ANY_PIN = "any";
 
-export class PinnedCredentials extends ChannelCredentials {
+export class PinnedCredentials extends HandshakeCredentials {
   readonly #pin: string;
 
   constructor(pin: string) {
@@ -25,35 +23,14 @@ export class PinnedCredentials extends ChannelCredentials {
     this.#pin = pin;
   }
 
-  override _isSecure(): boolean {
-    return true;
-  }
-
-  override _equals(other: ChannelCredentials): boolean {
-    return this === other;
-  }
-
-  override _createSecureConnector(
-    { path: address }: Parameters<ChannelCredentials["_createSecureConnector"]>[0],
-    _options: unknown,
-    callCredentials: CallCredentials = CallCredentials.createEmpty(),
-  ): Connector {
-    let unfinished: Socket | null = null;
-    return {
-      connect: async (socket) => {
-        unfinished = socket;
-        const secured = await handshake(socket).finally(() => (unfinished = null));
-        if (secured !== null && (this.#pin === ANY_PIN || this.#isManager(secured)))
-          return { socket: secured, secure: true };
-        socket.destroy();
-        throw connectionProblem(
-          `${address} is not a Manager of the site that made the token; check the address, and copy the token again`,
-        );
-      },
-      waitForReady: () => Promise.resolve(),
-      getCallCredentials: () => callCredentials,
-      destroy: () => unfinished?.destroy(), // the channel was closed
-    };
+  protected async secure(address: string, socket: Socket): Promise<Connected> {
+    const secured = await handshake(socket);
+    if (secured !== null && (this.#pin === ANY_PIN || this.#isManager(secured)))
+      return { socket: secured, secure: true };
+    socket.destroy();
+    throw connectionProblem(
+      `${address} is not a Manager of the site that made the token; check the address, and copy the token again`,
+    );
   }
 
   #isManager(socket: TLSSocket): boolean {

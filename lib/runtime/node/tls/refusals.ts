@@ -7,7 +7,7 @@ import { createServer, type Http2Session, type IncomingHttpHeaders, type ServerH
 import type { Socket } from "node:net";
 import { AnantaError } from "../../../core/errors.js";
 import { errorAnswer } from "../../http.js";
-import { statusOf } from "../grpc-status.js";
+import { errorHeaders } from "../grpc-status.js";
 import { isGrpc, whenProtocolKnown } from "../http-protocol.js";
 
 /** Time in ms from the first call until the connection is closed, so that concurrent calls also get the reason. */
@@ -65,17 +65,7 @@ export class Refusals {
       stream.end(request[":method"] === "HEAD" ? undefined : body).resume();
       return;
     }
-    const { code, details, metadata } = statusOf(reasons.grpc);
-    stream.respond(
-      {
-        ":status": 200,
-        "content-type": "application/grpc+proto",
-        "grpc-status": String(code),
-        "grpc-message": encodeURI(details),
-        ...metadata.toHttp2Headers(),
-      },
-      { endStream: true },
-    );
+    stream.respond(errorHeaders(reasons.grpc), { endStream: true });
   }
 }
 

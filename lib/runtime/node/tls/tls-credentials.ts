@@ -5,7 +5,6 @@
  * In mode `both`, the client falls back to plain text if a server does not speak TLS. The fallback is cached for
  * `PLAIN_MS`, or until a plain connection ends: a server changes its mode only by a restart, which ends them all.
  */
-import { CallCredentials, ChannelCredentials } from "@grpc/grpc-js";
 import { connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls, type SecureContext, type TLSSocket } from "node:tls";
 import { identityPath } from "../../../core/identity.js";
@@ -13,19 +12,17 @@ import type { Clock } from "../../env.js";
 import { systemCode } from "../file-errors.js";
 import { connectionProblem } from "../grpc-status.js";
 import type { TlsOptions } from "./certificate-store.js";
+import { type Connected, HandshakeCredentials } from "./handshake-credentials.js";
 import { checkPeer } from "./peer-check.js";
 
 /** Time in ms after which TLS is tried again, although earlier connections in plain text are open. */
 const PLAIN_MS = 10_000;
 
-type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
-type Connected = Awaited<ReturnType<Connector["connect"]>>;
-
 export interface TlsCredentialsOptions extends TlsOptions {
   readonly clock: Clock;
 }
 
-export class TlsCredentials extends ChannelCredentials {
+export class TlsCredentials extends HandshakeCredentials {
   readonly #options: TlsCredentialsOptions;
   /** Numbers of unfinished handshakes by address. */
   readonly #handshakes = new Map<string, number>();
@@ -37,38 +34,15 @@ export class TlsCredentials extends ChannelCredentials {
     this.#options = options;
   }
 
-  override _isSecure(): boolean {
-    return true;
-  }
-
-  override _equals(other: ChannelCredentials): boolean {
-    return this === other;
-  }
-
-  override _createSecureConnector(
-    target: Parameters<ChannelCredentials["_createSecureConnector"]>[0],
-    _options: unknown,
-    callCredentials: CallCredentials = CallCredentials.createEmpty(),
-  ): Connector {
-    const { path: address } = target;
-    let unfinished: Socket | null = null;
-    return {
-      connect: async (socket) => {
-        unfinished = socket;
-        this.#handshakes.set(address, (this.#handshakes.get(address) ?? 0) + 1);
-        try {
-          return await this.#connect(address, socket);
-        } finally {
-          unfinished = null;
-          const left = (this.#handshakes.get(address) ?? 1) - 1;
-          if (left > 0) this.#handshakes.set(address, left);
-          else this.#handshakes.delete(address);
-        }
-      },
-      waitForReady: () => Promise.resolve(),
-      getCallCredentials: () => callCredentials,
-      destroy: () => unfinished?.destroy(), // the channel was closed
-    };
+  protected async secure(address: string, socket: Socket): Promise<Connected> {
+    this.#handshakes.set(address, (this.#handshakes.get(address) ?? 0) + 1);
+    try {
+      return await this.#connect(address, socket);
+    } finally {
+      const left = (this.#handshakes.get(address) ?? 1) - 1;
+      if (left > 0) this.#handshakes.set(address, left);
+      else this.#handshakes.delete(address);
+    }
   }
 
   isHandshaking(address: string): boolean {

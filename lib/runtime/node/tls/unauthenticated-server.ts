@@ -9,7 +9,7 @@ import { AnantaError } from "../../../core/errors.js";
 import { TokenBucket } from "../../../dataplane/token-bucket.js";
 import type { Clock, Handler, Log } from "../../env.js";
 import { answerUnary, decodeMessage, DEFAULT_DEADLINE_MS, encodeMessage } from "../../serving.js";
-import { statusOf } from "../grpc-status.js";
+import { ANSWER_HEADERS, errorHeaders } from "../grpc-status.js";
 
 /** TLS server name with which a caller asks for this server. */
 export const ENROLMENT_SERVER_NAME = "enrolment.ananta";
@@ -24,7 +24,6 @@ const ADDRESSES_MAX = 4_096;
 const LIMITS = { settings: { maxConcurrentStreams: 8 }, maxSessionMemory: 1 };
 /** gRPC message prefix: a one-byte "compressed" flag and a four-byte length. */
 const PREFIX_BYTES = 5;
-const HEADERS = { ":status": 200, "content-type": "application/grpc+proto" };
 
 export class UnauthenticatedServer {
   readonly #server = createServer(LIMITS);
@@ -69,14 +68,12 @@ export class UnauthenticatedServer {
     );
     if (stream.closed || stream.destroyed) return;
     if (outcome instanceof AnantaError) {
-      const { code, details, metadata } = statusOf(outcome);
-      const status = { "grpc-status": String(code), "grpc-message": encodeURI(details), ...metadata.toHttp2Headers() };
-      stream.respond({ ...HEADERS, ...status }, { endStream: true });
+      stream.respond(errorHeaders(outcome), { endStream: true });
       return;
     }
     const prefix = Buffer.alloc(PREFIX_BYTES);
     prefix.writeUInt32BE(outcome.length, 1);
-    stream.respond(HEADERS, { waitForTrailers: true });
+    stream.respond(ANSWER_HEADERS, { waitForTrailers: true });
     stream.once("wantTrailers", () => stream.destroyed || stream.sendTrailers({ "grpc-status": "0" }));
     if (stream.writable) stream.end(Buffer.concat([prefix, outcome]));
   }
