@@ -3,7 +3,6 @@ import { groupBy } from "../../../lib/core/group-by.js";
 import { hasPort } from "../../../lib/core/rule-ports.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { isVip } from "../../state/vip-map.js";
 import type { PoolObject, VipObject } from "../../state/objects.js";
 import { protocolsOf } from "../../../lib/objects/vip.js";
 import { memberName, sharedAddresses } from "../../../lib/objects/member-names.js";
@@ -12,7 +11,7 @@ import { memberStatus } from "../objects/pool-status.js";
 import { gather, type Question } from "../other-replicas.js";
 import type { OperatorHandlers, Parts } from "../parts.js";
 import { checkFlow } from "./explain-flow.js";
-import type { FlowTuple } from "./flow-decision.js";
+import { type FlowTuple, vipAt } from "./flow-decision.js";
 import { natTarget, poolOf, type PoolPort, portsOfRule } from "./served-ports.js";
 
 type Member = ananta.v1.MemberCheck.$Properties;
@@ -116,11 +115,8 @@ async function askHosts(
 
 /** Finds the rule or inbound NAT port in the same order as MUXes do. SNAT ranges have no members. */
 function targetOf(state: StateMachine, flow: FlowTuple): Target | null {
-  const vip = state
-    .objects("Vip", null)
-    .filter(isVip)
-    .find(({ spec }) => spec.address === flow.destination);
-  if (vip === undefined) return null;
+  const vip = vipAt(state, flow.destination);
+  if (vip === null) return null;
   const { protocol, destinationPort } = flow;
   const rules = vip.spec.rules.filter((rule) =>
     protocolsOf(rule.protocol).some((one) => one === protocol || one === 0),

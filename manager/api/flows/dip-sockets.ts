@@ -1,10 +1,9 @@
 /** `ananta dip sockets`: the listening sockets of a backend, and the ports that rules lead to. */
-import { parseIpAddress } from "../../../lib/core/address.js";
-import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { operator } from "../methods.js";
 import { answerOf, gather, type Question } from "../other-replicas.js";
 import type { OperatorHandlers } from "../parts.js";
+import { knownDip } from "./look-ups.js";
 import { servedPorts } from "./served-ports.js";
 
 const SOCKETS: Question<typeof operator.dipSockets, ananta.v1.MachineSockets.$Properties> = {
@@ -15,12 +14,8 @@ const SOCKETS: Question<typeof operator.dipSockets, ananta.v1.MachineSockets.$Pr
 
 export const dipSockets: OperatorHandlers["dipSockets"] = async ({ replica, agentStreams }, request) => {
   const { state } = replica;
-  const tenant = request.tenant || "default";
-  const address = parseIpAddress(request.dip);
-  if (address === null) throw new AnantaError("INVALID_ARGUMENT", `dip: "${request.dip}" is not an IP address`);
-  const record = state.dipAt(tenant, address);
-  if (record === null) throw new AnantaError("NOT_FOUND", `DIP ${tenant}/${address} is not known`);
-  const served = servedPorts(state, tenant, address).map((port) => ({ ...port }));
+  const record = knownDip(state, request);
+  const served = servedPorts(state, record.tenant, record.address).map((port) => ({ ...port }));
   const host = record.hostId === null ? null : state.host(record.hostId);
   if (host === null) return { host: "", served };
   const answers = await gather(replica, SOCKETS, request, {

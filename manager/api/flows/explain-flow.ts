@@ -3,7 +3,7 @@
  * decision. The MUXes report whether the flow is in their table, which may override the hash while a pool changes.
  */
 import { parseIpAddress } from "../../../lib/core/address.js";
-import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkProtocol } from "../../projection/range-wire.js";
@@ -12,6 +12,7 @@ import { type FlowDecision, type FlowTuple, decideFlow } from "./flow-decision.j
 import { operator } from "../methods.js";
 import { type Answers, gather, type Question } from "../other-replicas.js";
 import type { OperatorHandlers, Parts } from "../parts.js";
+import { addressIn } from "./look-ups.js";
 
 type MuxView = ananta.v1.MuxFlowView.$Properties;
 
@@ -96,19 +97,14 @@ async function askMuxes(
 
 /** Throws INVALID_ARGUMENT for anything but a TCP or UDP flow between two addresses of one family. */
 export function checkFlow(flow: ananta.v1.FiveTuple.$Properties): FlowTuple {
-  const address = (text: string | null | undefined, where: string): IpAddress => {
-    const value = parseIpAddress(text ?? "");
-    if (value === null) throw new AnantaError("INVALID_ARGUMENT", `${where}: "${text ?? ""}" is not an IP address`);
-    return value;
-  };
   const port = (value: number | null | undefined, where: string): number => {
     const number = value ?? 0;
     if (number < 1 || number > 65_535)
       throw new AnantaError("INVALID_ARGUMENT", `${where}: ${number} is not a port; use 1 to 65535`);
     return number;
   };
-  const source = address(flow.source, "flow.source");
-  const destination = address(flow.destination, "flow.destination");
+  const source = addressIn(flow.source, "flow.source");
+  const destination = addressIn(flow.destination, "flow.destination");
   if (source.includes(":") !== destination.includes(":"))
     throw new AnantaError("INVALID_ARGUMENT", `flow: ${source} and ${destination} are of two address families`);
   return {

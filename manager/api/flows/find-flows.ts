@@ -2,19 +2,17 @@
  * `ananta flow why`, `list` and `diff`: finds records of open and ended flows. Hosts keep them, and answer over the
  * streams on which they follow the Managers. Nothing is written to the log.
  */
-import { parseIpAddress } from "../../../lib/core/address.js";
-import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
+import type { DipId, HostId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { SEARCH_DEADLINE_MS } from "../../projection/agent-streams.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
-import type { AnyStoredObject } from "../../state/objects.js";
-import { isVip } from "../../state/vip-map.js";
 import { operator } from "../methods.js";
 import { gather, type Question } from "../other-replicas.js";
 import type { Parts } from "../parts.js";
 import { checkFlow } from "./explain-flow.js";
+import { addressIn, knownDip, knownVip } from "./look-ups.js";
 
 type Request = ananta.v1.FindFlowsRequest;
 type Response = ananta.v1.FindFlowsResponse.$Properties;
@@ -106,10 +104,7 @@ function queryOf(
   const tenant = request.tenant;
   if (fromMs > (untilMs || Infinity))
     throw new AnantaError("INVALID_ARGUMENT", "until_ms: the period ends before it begins");
-  const dip = address(request.dip, "dip");
-  const placed = dip === null ? null : state.dipAt(tenant || "default", dip);
-  if (dip !== null && placed === null)
-    throw new AnantaError("NOT_FOUND", `DIP ${tenant || "default"}/${dip} is not known`);
+  const placed = request.dip === "" ? null : knownDip(state, request);
   const ownOn = (host: Host): readonly DipId[] =>
     state.dipsOn(host).flatMap((one) => (one.tenant === tenant ? one.dipId : []));
   const hosts = state.hosts().filter((host) => (tenant === "" ? host.dips : ownOn(host)).length > 0);
@@ -118,9 +113,9 @@ function queryOf(
   const query = {
     ...(flow ? { flow: checkFlow(flow) } : {}),
     protocol,
-    vip: vipAddress(replica, request.vip),
+    vip: request.vip && knownVip(state, request.vip).spec.address,
     dipIds: [...dipIds],
-    remote: address(request.remote, "remote") ?? "",
+    remote: request.remote && addressIn(request.remote, "remote"),
     fromMs,
     untilMs,
     state: flowState,
@@ -128,14 +123,6 @@ function queryOf(
     limit,
   };
   return { query, hosts };
-}
-
-/** Address of a VIP, which must exist. */
-function vipAddress(replica: ReplicaView, text: string | null | undefined): string {
-  const vip = address(text, "vip");
-  const isThis = (object: AnyStoredObject): boolean => isVip(object) && object.spec.address === vip;
-  if (vip === null || replica.state.objects("Vip", null).some(isThis)) return vip ?? "";
-  throw new AnantaError("NOT_FOUND", `no Vip has the address ${vip}`);
 }
 
 /** Adds the names of objects, which hosts know only by their ids. */
@@ -165,14 +152,6 @@ function hostName(replica: ReplicaView, id: HostId): string {
 function checkLimit(limit: number): number {
   if (limit <= LIMIT_MAX) return limit || LIMIT_DEFAULT;
   throw new AnantaError("INVALID_ARGUMENT", `limit: ${limit} flows; use at most ${LIMIT_MAX}`);
-}
-
-/** Parses an optional address; null if the field is empty. */
-function address(text: string | null | undefined, where: string): IpAddress | null {
-  if (!text) return null;
-  const parsed = parseIpAddress(text);
-  if (parsed === null) throw new AnantaError("INVALID_ARGUMENT", `${where}: "${text}" is not an IP address`);
-  return parsed;
 }
 
 const lastEventMs = ({ endedAtMs, firstPacketAtMs, client, server }: FlowRecord): number =>

@@ -3,19 +3,16 @@
  * and close the entries. MUXes remove their cached flows. Nothing is written to the log, because only current flows are
  * affected. A second request to the same host finds nothing left.
  */
-import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
 import { withFields } from "../../../lib/runtime/message.js";
-import type { ReplicaView } from "../../replica-view.js";
-import { isVip } from "../../state/vip-map.js";
-import type { VipObject } from "../../state/objects.js";
 import { recordAction } from "../audit.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, keyOfHost, keyOfMux, type Question } from "../other-replicas.js";
 import type { Parts } from "../parts.js";
+import { knownDip, knownVip } from "./look-ups.js";
 
 type Request = ananta.v1.ResetFlowsRequest;
 type Response = ananta.v1.ResetFlowsResponse.$Properties;
@@ -33,10 +30,17 @@ const RESETS: Question<typeof operator.resetFlows, number> = {
 
 export async function resetFlows(parts: Parts, request: Request, call: CallContext): Promise<Response> {
   const { replica, tickets } = parts;
-  const filter = filterOf(replica, request);
-  const subject = subjectOf(replica, request); // looked up first: the VIP may be deleted meanwhile
   const { state } = replica;
-  const dip = request.dip === "" ? null : dipOf(replica, request);
+  if (request.dip === "" && request.vip === "")
+    throw new AnantaError("INVALID_ARGUMENT", "name a DIP or a VIP: without either, all flows of the site would end");
+  const vip = request.vip === "" ? null : knownVip(state, request.vip);
+  const dip = request.dip === "" ? null : knownDip(state, request);
+  const filter = { vipId: vip?.vipId ?? 0, dipId: dip?.dipId ?? 0, protocol: request.protocol };
+  // Subject in the history of changes. Without a DIP there is a VIP.
+  const subject =
+    dip === null
+      ? { kind: "Vip", tenant: vip!.ref.tenant, name: vip!.ref.name }
+      : { kind: "Dip", tenant: dip.tenant, name: request.dip };
   const tenant = call.identity?.tenant ?? null;
   if (tenant !== null) parts.tenantShares.useSession(tenant, Symbol("the record in the audit log"));
   const [here, isPassedOn] = await Promise.all([
@@ -79,52 +83,6 @@ async function resetHere(
   for (const dipId of filter.dipId ? state.withPortDips([filter.dipId as DipId]) : [0])
     await reset({ ...filter, dipId });
   return counts;
-}
-
-/** Backend or VIP whose flows ended, for the history of changes. */
-function subjectOf(
-  replica: ReplicaView,
-  { tenant, dip, vip }: Request,
-): { kind: string; tenant: string; name: string } {
-  if (dip) return { kind: "Dip", tenant: tenant || "default", name: dip };
-  const object = vipOf(replica, vip);
-  return { kind: "Vip", tenant: object.ref.tenant, name: object.ref.name };
-}
-
-function filterOf(
-  replica: ReplicaView,
-  request: Request,
-): { vipId: number; dipId: number; protocol: ananta.v1.Protocol } {
-  const protocol = request.protocol;
-  if (request.dip === "" && request.vip === "")
-    throw new AnantaError("INVALID_ARGUMENT", "name a DIP or a VIP: without either, all flows of the site would end");
-  return { vipId: vipIdOf(replica, request.vip), dipId: dipIdOf(replica, request), protocol };
-}
-
-function dipIdOf(replica: ReplicaView, request: Request): number {
-  return request.dip === "" ? 0 : dipOf(replica, request).dipId;
-}
-
-function dipOf(replica: ReplicaView, request: Request): NonNullable<ReturnType<ReplicaView["state"]["dipAt"]>> {
-  const [dip, tenant] = [request.dip, request.tenant];
-  const address = parseIpAddress(dip);
-  if (address === null) throw new AnantaError("INVALID_ARGUMENT", `dip: "${dip}" is not an IP address`);
-  const of = tenant === "" ? "default" : tenant;
-  const found = replica.state.dipAt(of, address);
-  if (found === null) throw new AnantaError("NOT_FOUND", `DIP ${of}/${address} is not known`);
-  return found;
-}
-
-function vipIdOf(replica: ReplicaView, vip: string): number {
-  return vip === "" ? 0 : vipOf(replica, vip).vipId;
-}
-
-function vipOf(replica: ReplicaView, vip: string): VipObject {
-  const address = parseIpAddress(vip);
-  if (address === null) throw new AnantaError("INVALID_ARGUMENT", `vip: "${vip}" is not an IP address`);
-  const found = replica.state.objects("Vip", null).find((object) => isVip(object) && object.spec.address === address);
-  if (found === undefined || !isVip(found)) throw new AnantaError("NOT_FOUND", `no Vip has the address ${address}`);
-  return found;
 }
 
 const resultOf = (name: string, flows: number | undefined): ananta.v1.FlowResetAnswer.$Properties => ({
