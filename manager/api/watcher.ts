@@ -42,16 +42,23 @@ export const SENT_PER_TURN = 64;
 /** False while the object is being deleted (W6). */
 export const isKept = ({ deleting }: AnyStoredObject): boolean => !deleting;
 
-export class Watcher {
-  readonly #kind: ObjectKind;
-  readonly #tenant: string | null;
+interface WatcherOptions {
+  readonly kind: ObjectKind;
+  readonly tenant: string | null;
   /** Null: all objects. */
-  readonly #selects: LabelSelector | null;
+  readonly selects: LabelSelector | null;
+  readonly sent: LogIndex;
+  readonly stream: WatchStream;
+  readonly replica: ReplicaView;
+  readonly settledIndex: () => LogIndex;
+  readonly objectOf: (change: Change) => ananta.v1.Object.$Properties | null;
+  readonly closed: () => void;
+}
+
+export class Watcher {
+  readonly #options: WatcherOptions;
   readonly #stream: WatchStream;
   readonly #replica: ReplicaView;
-  readonly #settledIndex: () => LogIndex;
-  readonly #objectOf: (change: Change) => ananta.v1.Object.$Properties | null;
-  readonly #closed: () => void;
   /** (W2) Changes up to this index were sent to the watcher or are included in its initial state. */
   #sentIndex: LogIndex;
   /** Rest of the initial state, sent as fast as the watcher reads. Changes wait until it is complete. */
@@ -66,27 +73,12 @@ export class Watcher {
   /** Timer for the next part of the initial state. */
   #turn: Timer | null = null;
 
-  constructor(options: {
-    readonly kind: ObjectKind;
-    readonly tenant: string | null;
-    readonly selects: LabelSelector | null;
-    readonly sent: LogIndex;
-    readonly stream: WatchStream;
-    readonly replica: ReplicaView;
-    readonly settledIndex: () => LogIndex;
-    readonly objectOf: (change: Change) => ananta.v1.Object.$Properties | null;
-    readonly closed: () => void;
-  }) {
-    this.#kind = options.kind;
-    this.#tenant = options.tenant;
-    this.#selects = options.selects;
+  constructor(options: WatcherOptions) {
+    this.#options = options;
     this.#sentIndex = options.sent;
     this.#isListed = options.sent > 0;
     this.#stream = options.stream;
     this.#replica = options.replica;
-    this.#settledIndex = options.settledIndex;
-    this.#objectOf = options.objectOf;
-    this.#closed = options.closed;
     this.#stream.listen({
       message: () => undefined,
       closed: () => this.#close(),
@@ -103,14 +95,15 @@ export class Watcher {
     const { state } = this.#replica;
     this.#sentIndex = this.#upTo(state.appliedIndex); // the watcher also needs the events of (W3) that follow
     this.#isListed = true;
-    const objects = state.objects(this.#kind, this.#tenant);
-    this.#view = objects.filter((object) => isKept(object) && (this.#selects?.(object.labels) ?? true)).values();
+    const { kind, tenant, selects } = this.#options;
+    const objects = state.objects(kind, tenant);
+    this.#view = objects.filter((object) => isKept(object) && (selects?.(object.labels) ?? true)).values();
     this.#drain();
   }
 
   /** Sends the changes that the watcher has missed, as fast as it reads. */
   replay(journal: readonly JournalRecord[]): void {
-    const settled = this.#settledIndex();
+    const settled = this.#options.settledIndex();
     for (const record of journal) {
       const change = this.#seen(record);
       if (change !== null) this.#queue({ change, entry: record.entry }, settled);
@@ -123,10 +116,10 @@ export class Watcher {
     const change = this.#seen(record);
     if (change === null) return;
     if (!this.#isIdle) {
-      this.#queue({ change, entry: record.entry }, this.#settledIndex());
+      this.#queue({ change, entry: record.entry }, this.#options.settledIndex());
       return;
     }
-    const object = change.type === record.change.type ? objectOf() : this.#objectOf(change);
+    const object = change.type === record.change.type ? objectOf() : this.#options.objectOf(change);
     this.#send({ ...change, index: this.#upTo(change.index) }, object);
   }
 
@@ -142,11 +135,11 @@ export class Watcher {
   /** Returns the change as this watcher sees it; null: it gets no event. */
   #seen({ change, entry, before, after }: JournalRecord): Change | null {
     if (entry <= this.#sentIndex || !this.#isListed) return null; // (W2)
-    const { kind, tenant } = change.ref;
-    if (kind !== this.#kind || (this.#tenant !== null && tenant !== this.#tenant)) return null;
-    if (this.#selects === null) return change;
-    const matched = before !== null && this.#selects(before);
-    const matches = after !== null && this.#selects(after);
+    const { kind, tenant, selects } = this.#options;
+    if (change.ref.kind !== kind || (tenant !== null && change.ref.tenant !== tenant)) return null;
+    if (selects === null) return change;
+    const matched = before !== null && selects(before);
+    const matches = after !== null && selects(after);
     if (matched === matches) return matches ? change : null;
     return { ...change, type: matches ? "added" : "deleted" }; // (W7)
   }
@@ -161,7 +154,7 @@ export class Watcher {
 
   /** (W3) Limits the index of an event. */
   #upTo(index: LogIndex): LogIndex {
-    return Math.min(index, this.#settledIndex()) as LogIndex;
+    return Math.min(index, this.#options.settledIndex()) as LogIndex;
   }
 
   end(error: AnantaError): void {
@@ -204,7 +197,7 @@ export class Watcher {
   #sendWaiting(): void {
     if (this.#backlog.length === 0) this.#backlog = this.#arrived.splice(0).reverse();
     const next = this.#backlog.pop();
-    if (next !== undefined) this.#send(next.change, this.#objectOf(next.change));
+    if (next !== undefined) this.#send(next.change, this.#options.objectOf(next.change));
   }
 
   #beat(): void {
@@ -222,6 +215,6 @@ export class Watcher {
     this.#view = null;
     this.#backlog = [];
     this.#arrived = [];
-    this.#closed();
+    this.#options.closed();
   }
 }
