@@ -2,7 +2,7 @@
 import type { DipId, HostId, IpAddress } from "../../lib/core/brands.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { ananta } from "../../proto/gen/wire.js";
+import { given } from "../../lib/core/present.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import { checkAddress } from "../projection/address-wire.js";
 import { checkName, mayMissIdentities, registration, tenantOf } from "../projection/registration.js";
@@ -13,7 +13,7 @@ import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
 import { checkPorts, releasedBlocks } from "../projection/snat-requests.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { Command } from "../state/commands/commands.js";
-import type { SnatFilter, SnatSpace } from "../state/state-machine.js";
+import type { SnatSpace } from "../state/state-machine.js";
 import { noPage } from "./objects/pages.js";
 import { budget, committed } from "./commit.js";
 import type { SnatHandlers } from "./parts.js";
@@ -67,15 +67,13 @@ export const release: SnatHandlers["release"] = async ({ replica }, request, cal
 };
 
 export const listPorts: SnatHandlers["list"] = async ({ replica }, request, call) => {
-  const filter = filterShape(request);
+  const vip = request.vip === "" ? null : checkAddress(request.vip, "vip");
+  const tenant = request.tenant === "" ? null : checkName(request.tenant, "tenant");
+  const dip = request.dip === "" ? null : checkAddress(request.dip, "dip");
   const after = spaceOfPage(request.page);
   const { index, ageMs } = await readPoint(replica, request.stale, budget(call));
   const { state } = replica;
-  const query: SnatFilter = {
-    ...(filter.vip === null ? {} : { vip: filter.vip }),
-    ...(filter.tenant === null ? {} : { tenant: filter.tenant }),
-    ...(filter.dip === null ? {} : { dip: dipIdOf(replica, filter.tenant ?? "default", filter.dip) }),
-  };
+  const query = given({ vip, tenant, dip: dip === null ? null : dipIdOf(replica, tenant ?? "default", dip) });
   const { blocks: taken, end } = state.snatPage(query, after);
   const blocks = taken.map((block) => ({
     block: encodeBlock(block),
@@ -128,17 +126,6 @@ function dipIdOf(replica: ReplicaView, tenant: string, address: IpAddress): DipI
   const dip = state.dipAt(tenant, address);
   if (dip !== null && (dip.hostId !== null || state.snatBlocks({ dip: dip.dipId }).length > 0)) return dip.dipId;
   throw new AnantaError("NOT_FOUND", `no host has the DIP ${address} of tenant "${tenant}"`);
-}
-
-function filterShape(request: ananta.v1.ListSnatRequest): {
-  readonly vip: IpAddress | null;
-  readonly tenant: string | null;
-  readonly dip: IpAddress | null;
-} {
-  const vip = request.vip === "" ? null : checkAddress(request.vip, "vip");
-  const tenant = request.tenant === "" ? null : checkName(request.tenant, "tenant");
-  const dip = request.dip === "" ? null : checkAddress(request.dip, "dip");
-  return { vip, tenant, dip };
 }
 
 /** Parses the (VIP, protocol) at which the previous page ended. */

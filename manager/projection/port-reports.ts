@@ -88,17 +88,15 @@ export class PortReports {
   /** Stores a report. Throws INVALID_ARGUMENT if a field is out of range. */
   take(source: object, host: HostId, report: ananta.v1.PortsInUse): void {
     const { ports, withoutPorts, certificateExpiresAtMs, otherRegion } = report;
-    const lines = ports;
-    checkCount(lines, LINES_MAX, "ports");
+    checkCount(ports, LINES_MAX, "ports");
     checkCount(withoutPorts, LINES_MAX, "without_ports");
     checkCount(otherRegion, LINES_MAX, "other_region");
     const busy = new Map<string, BusyDip>();
-    const parsed = lines.map((line, at) => {
+    const parsed = ports.map((line, at) => {
       const where = `ports[${at}]`;
       const vip = checkAddress(line.vip, `${where}.vip`);
       const protocol = checkProtocol(line.protocol, `${where}.protocol`);
-      const inUse = line.inUse;
-      const onHold = line.onHold;
+      const { inUse, onHold } = line;
       if (!(inUse + onHold <= PORTS_MAX))
         throw new AnantaError("INVALID_ARGUMENT", `${where}: ${inUse + onHold} ports; a VIP has ${PORTS_MAX}`);
       const dipId = line.dipId as DipId;
@@ -130,28 +128,29 @@ export class PortReports {
     for (const [host, report] of this.#reports) if (report.source === source) this.#reports.delete(host);
   }
 
+  #recent(host: HostId): Report | null {
+    const report = this.#reports.get(host);
+    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? null : report;
+  }
+
   /** Returns the host's DIPs without ports; empty if there is no recent report. */
   withoutPorts(host: HostId): readonly DipWithoutPorts[] {
-    const report = this.#reports.get(host);
-    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.withoutPorts;
+    return this.#recent(host)?.withoutPorts ?? [];
   }
 
   /** Returns the host's DIPs with open flows; empty if there is no recent report. */
   busyDips(host: HostId): readonly BusyDip[] {
-    const report = this.#reports.get(host);
-    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.busyDips;
+    return this.#recent(host)?.busyDips ?? [];
   }
 
   /** Returns the reason why the host cannot forward packets; empty if it can, or there is no recent report. */
   problem(host: HostId): string {
-    const report = this.#reports.get(host);
-    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? "" : report.problem;
+    return this.#recent(host)?.problem ?? "";
   }
 
   /** Returns the other faults that the host reports; empty if there is no recent report. */
   warnings(host: HostId): readonly string[] {
-    const report = this.#reports.get(host);
-    return report === undefined || this.#clock.nowMs() - report.atMs > FRESH_MS ? [] : report.warnings;
+    return this.#recent(host)?.warnings ?? [];
   }
 
   /** Returns the time in ms since 1970 when the certificate of the host's agent expires; 0: none, or no report. */
