@@ -79,7 +79,6 @@ export class GrantLedger {
   readonly conflicts: string[] = [];
   readonly #held = new Map<string, string>();
   readonly #rests = new Map<string, { readonly dip: string; readonly sinceMs: number }>();
-  readonly #unsure = new Set<string>();
   readonly #quarantineMs: number;
 
   constructor(quarantineMs: number) {
@@ -100,7 +99,6 @@ export class GrantLedger {
           );
         }
         this.#rests.delete(key);
-        this.#unsure.delete(key);
         this.#held.set(key, dip);
       }
     }
@@ -108,19 +106,13 @@ export class GrantLedger {
 
   /** Records a release before it is sent: from then on the range may get another owner after its quarantine. */
   releasing(blocks: readonly PortBlock[]): void {
-    for (const key of keysOf(blocks)) {
-      this.#held.delete(key);
-      this.#unsure.add(key);
-    }
+    for (const key of keysOf(blocks)) this.#held.delete(key);
   }
 
   /** Records an acknowledged release. `sentMs` is the request's send time, the earliest start of the quarantine. */
   released(dip: string, blocks: readonly PortBlock[], sentMs: number): void {
     this.releases++;
-    for (const key of keysOf(blocks)) {
-      this.#unsure.delete(key);
-      this.#rests.set(key, { dip, sinceMs: sentMs });
-    }
+    for (const key of keysOf(blocks)) this.#rests.set(key, { dip, sinceMs: sentMs });
   }
 
   /** Returns grants that were acknowledged and never released, but do not belong to their DIP in the listing. */

@@ -191,12 +191,6 @@ export class RouterModel {
     return peer.port;
   }
 
-  /** Returns the MUX that a packet would take, without sending it. */
-  nextHopOf(packet: Uint8Array): string | null {
-    const group = this.#nextHops.get(keyOfDestination(packet));
-    return group === undefined ? null : group.pick(flowHash(packet, this.#config.hashSeed)).mux;
-  }
-
   routes(nowMs: number): readonly NextHop[] {
     return [...this.#peers.values()]
       .map((peer) => ({

@@ -227,12 +227,6 @@ export class PortReserve {
     this.#account(dipId, protocol).open = false;
   }
 
-  get openCount(): number {
-    let open = 0;
-    for (const account of this.#accounts.values()) if (account.open) open++;
-    return open;
-  }
-
   /** Releases recalled ranges (R4). */
   *#returnRecalled<Range extends IdleRange>(recalled: readonly Range[], nowMs: number): Iterable<ReserveAction<Range>> {
     for (const { dipId, protocol } of recalled) {

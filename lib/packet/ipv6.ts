@@ -131,13 +131,11 @@ export interface Ipv6HeaderFields {
   readonly payloadBytes: number;
   readonly trafficClass?: number;
   readonly hopLimit?: number;
-  /** Flow label, 20 bits. */
-  readonly flowLabel?: number;
 }
 
 /** Writes a fixed header. For builders and our own replies, not for the fast path. */
 export function writeIpv6Header(view: DataView, offset: number, fields: Ipv6HeaderFields): void {
-  view.setInt32(offset, (6 << 28) | ((fields.trafficClass ?? 0) << 20) | (fields.flowLabel ?? 0));
+  view.setInt32(offset, (6 << 28) | ((fields.trafficClass ?? 0) << 20));
   view.setUint16(offset + IPV6_PAYLOAD_LENGTH, fields.payloadBytes);
   view.setUint8(offset + IPV6_NEXT_HEADER, fields.nextHeader);
   view.setUint8(offset + IPV6_HOP_LIMIT, fields.hopLimit ?? 64);

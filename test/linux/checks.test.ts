@@ -46,7 +46,6 @@ const eth0: Link = {
   mtuBytes: 1_500,
   rxQueues: 4,
   kind: "",
-  below: 0,
   hasVethPeer: false,
   master: 0,
   xdp: null,

@@ -119,10 +119,6 @@ export class MemoryStorage implements RaftStorage {
     return Promise.resolve(Number.MAX_SAFE_INTEGER);
   }
 
-  oldestWriteMs(): number {
-    return 0;
-  }
-
   close(): Promise<void> {
     return Promise.resolve();
   }

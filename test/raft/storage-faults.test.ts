@@ -154,7 +154,7 @@ test("two interrupted writes of term and vote in a row do not count as a loss", 
 });
 
 describe("a write that hangs", () => {
-  test("is reported from its start, and closes the storage after 20 s", async () => {
+  test("closes the storage after 20 s", async () => {
     const clock = new HandClock();
     const disk = new ImageDisk(null, { at: 8, kind: "never" });
     const storage = storageOn(disk, clock);
@@ -165,7 +165,6 @@ describe("a write that hangs", () => {
       await quiet();
     }
     clock.pass(700);
-    expect(storage.oldestWriteMs()).toBe(700);
     for (let second = 0; second < 19; second++) {
       clock.pass(1_000);
       await quiet();
@@ -197,7 +196,6 @@ describe("a write that hangs", () => {
     const storage = storageOn(new ImageDisk(null), clock);
     await storage.open();
     await storage.persist(batch({ entries: entries(1, 1, 1) }));
-    expect(storage.oldestWriteMs()).toBe(0);
     for (let second = 0; second < 3; second++) {
       clock.pass(1_000);
       await quiet();

@@ -46,8 +46,6 @@ export interface Link {
   readonly rxQueues: number;
   /** Kind of the interface: "veth", "vlan", "bond", "bridge", "tun" ...; empty for a NIC. */
   readonly kind: string;
-  /** Index of the lower interface (VLAN) or of the other end (veth); 0: none. */
-  readonly below: number;
   /** True for a veth whose other end is in another network namespace. */
   readonly hasVethPeer: boolean;
   /** Index of the bond or bridge that it belongs to; 0: none. */
@@ -150,7 +148,6 @@ const IFLA = {
   address: 1,
   name: 3,
   mtu: 4,
-  link: 5,
   master: 10,
   linkInfo: 18,
   rxQueues: 32,
@@ -182,7 +179,6 @@ function linkMessage(body: DataView, isGone: boolean): RouteMessage | null {
       mtuBytes: found.get(IFLA.mtu)?.getUint32(0, true) ?? 0,
       rxQueues: found.get(IFLA.rxQueues)?.getUint32(0, true) ?? 1,
       kind,
-      below: found.get(IFLA.link)?.getUint32(0, true) ?? 0,
       hasVethPeer: kind === "veth" && found.has(IFLA.linkNamespace),
       master: found.get(IFLA.master)?.getUint32(0, true) ?? 0,
       xdp: xdpOf(found.get(IFLA.xdp)),

@@ -242,10 +242,6 @@ export class LevelStorage implements RaftStorage {
     return this.#options.disk.freeBytes(this.#options.folder);
   }
 
-  oldestWriteMs(): number {
-    return this.#watch.oldestMs();
-  }
-
   async close(): Promise<void> {
     const opened = this.#opened;
     if (opened === null) return;

@@ -98,7 +98,5 @@ export interface RaftStorage {
   markRepaired(): Promise<void>;
   /** Free bytes on the disk. */
   freeBytes(): Promise<number>;
-  /** Age in ms of the oldest write in progress; 0: none. It is the first sign of a stalled disk. */
-  oldestWriteMs(): number;
   close(): Promise<void>;
 }

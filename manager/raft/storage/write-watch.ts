@@ -1,5 +1,5 @@
 /**
- * Measures the duration of each write, and rejects one that hangs because the disk or its controller no longer answers.
+ * Rejects a write that hangs because the disk or its controller no longer answers.
  * A process in that state acknowledges nothing but stays a member. Once it has ended, it can be replaced.
  *
  * (H1) The time is counted in event-loop turns one second apart, not by the clock. After a pause of the process itself
@@ -16,7 +16,6 @@ export const HUNG_WRITE_MS = 20_000;
 const WATCH_MS = 1_000;
 
 interface PendingWrite {
-  readonly sinceMs: number;
   turns: number;
   readonly giveUp: (error: AnantaError) => void;
 }
@@ -33,19 +32,13 @@ export class WriteWatch {
   /** Returns the result of `write`, or rejects with STORAGE_FAILED after HUNG_WRITE_MS. */
   watch<Result>(write: () => Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const entry: PendingWrite = { sinceMs: this.#clock.nowMs(), turns: 0, giveUp: reject };
+      const entry: PendingWrite = { turns: 0, giveUp: reject };
       this.#pending.add(entry);
       this.#timer ??= this.#clock.setTimer(WATCH_MS, () => this.#look());
       write()
         .finally(() => this.#pending.delete(entry))
         .then(resolve, reject);
     });
-  }
-
-  /** Age in ms of the oldest write; 0: none is in progress. */
-  oldestMs(): number {
-    const [oldest] = this.#pending; // a set iterates in order of insertion
-    return oldest === undefined ? 0 : this.#clock.nowMs() - oldest.sinceMs;
   }
 
   stop(): void {

@@ -80,7 +80,6 @@ describe("the reserve of one DIP", () => {
     const policy = reserve();
     const others: PortDemand[] = [demand(0), { ...demand(0), protocol: 17 }, { ...demand(0), dipId: 2 as DipId }];
     expect(policy.step(others, [], 0)).toHaveLength(3);
-    expect(policy.openCount).toBe(3);
   });
 
   it("repeats a refused request at the retry time, and without one at growing intervals up to 30 s", () => {

@@ -59,10 +59,6 @@ export class CountingStorage implements RaftStorage {
     return this.#below.freeBytes();
   }
 
-  oldestWriteMs(): number {
-    return this.#below.oldestWriteMs();
-  }
-
   close(): Promise<void> {
     return this.#below.close();
   }
