@@ -15,7 +15,7 @@ import { parseDuration } from "./terminal/durations.js";
 import { createProgress, type Progress } from "./terminal/progress.js";
 import type { SecuredNetwork, Shell } from "./terminal/shell.js";
 import { painter } from "./terminal/style.js";
-import type { Paint } from "./terminal/table.js";
+import { type Paint, type Cell, createTable, renderFields } from "./terminal/table.js";
 
 interface ActionOptions {
   readonly isChange?: boolean;
@@ -54,7 +54,7 @@ export class Context {
     const { variables, env } = this.shell;
     const endpoints = endpointsOf(options, variables, () => {
       const joined = this.shell.joinedServer?.() ?? null;
-      if (joined?.warning) this.notify(`${this.paintError("warning:")} ${joined.warning}`);
+      if (joined?.warning) this.warn(joined.warning);
       return joined;
     });
     const network = this.#network(options);
@@ -92,7 +92,7 @@ export class Context {
     const tls = tlsSettingsOf(options, this.shell.variables, this.shell.joinedServer);
     if (tls.tls === "off") return this.shell.env.network;
     const { network, warnings } = (this.#secured ??= this.shell.secured(tls));
-    for (const warning of warnings) this.notify(`${this.paintError("warning:")} ${warning}`);
+    for (const warning of warnings) this.warn(warning);
     return network;
   }
 
@@ -102,10 +102,28 @@ export class Context {
     this.shell.out.write(text);
   }
 
+  /** Renders a table for standard output. */
+  table(header: readonly string[], rows: readonly (readonly Cell[])[]): string {
+    return createTable(header, this.paint).render(rows);
+  }
+
+  printTable(header: readonly string[], rows: readonly (readonly Cell[])[]): void {
+    this.print(this.table(header, rows));
+  }
+
+  /** Renders lines such as "Name:   web" for standard output. */
+  fields(fields: readonly (readonly [string, Cell])[]): string {
+    return renderFields(fields, this.paint);
+  }
+
   /** Writes a message to standard error. */
   notify(line: string): void {
     this.progress.clear();
     this.shell.err.write(`${line}\n`);
+  }
+
+  warn(line: string): void {
+    this.notify(`${this.paintError("warning:")} ${line}`);
   }
 
   /** Wraps the action of a command: any error becomes an exit code and at most one message. */

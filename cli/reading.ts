@@ -33,7 +33,7 @@ export function warnIgnored(context: Context, command: Command, reasons: Readonl
   for (const option of command.options) {
     const reason = reasons[option.attributeName()];
     if (reason === undefined || command.getOptionValueSource(option.attributeName()) !== "cli") continue;
-    context.notify(`${context.paintError("warning:")} ${option.long ?? ""} has no effect: ${reason}`);
+    context.warn(`${option.long ?? ""} has no effect: ${reason}`);
   }
 }
 

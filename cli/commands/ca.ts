@@ -96,7 +96,7 @@ async function untilFollowed(context: Context, client: Client, waitMs: number): 
 function report(context: Context, keys: SiteKeys) {
   const problems = [...rotationProblems(keys)];
   if (keys.authority.hasFormerMuxKey) problems.push("the Managers have yet to replace the key of the MUXes");
-  for (const problem of problems) context.notify(`${context.paintError("warning:")} ${problem}`);
+  for (const problem of problems) context.warn(problem);
   return problems.length === 0 ? EXIT.ok : EXIT.unhealthy;
 }
 

@@ -16,7 +16,7 @@ import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { untilInterrupted } from "../terminal/interruption.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { createTable, type Cell } from "../terminal/table.js";
+import type { Cell } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 
@@ -216,7 +216,6 @@ async function list(context: Context, command: Command) {
     context.notify("there are no captures");
     return noteSilent(context, places);
   }
-  const table = createTable(["NAME", "OF", "FILTER", "STATE", "PACKETS", "BYTES", "STARTED", "PLACES"], context.paint);
   const rows = captures.map((capture): readonly Cell[] => [
     capture.name,
     capture.about,
@@ -227,7 +226,7 @@ async function list(context: Context, command: Command) {
     shortTime(capture.startedAtMs),
     listText(capture.places.map(nameOf), false),
   ]);
-  context.print(table.render(rows));
+  context.printTable(["NAME", "OF", "FILTER", "STATE", "PACKETS", "BYTES", "STARTED", "PLACES"], rows);
   return noteSilent(context, places);
 }
 

@@ -12,7 +12,6 @@ import type { CertificateFacts } from "../certs/inspect.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 
 const CA_FOLDER = "ananta-ca";
 const FOLDER = "ananta-certs";
@@ -163,7 +162,7 @@ async function show(context: Context, given: readonly string[], { output }: { re
       one.problem === "" ? one.warning || "ok" : { text: one.problem, style: "bad" as const },
       ...(output === "wide" ? [one.trustDomain, one.hosts.join(","), one.issuer, one.fingerprint] : []),
     ]);
-    context.print(createTable([...header, ...wide], context.paint).render(rows));
+    context.printTable([...header, ...wide], rows);
   }
   return found.some(({ problem }) => problem !== "") ? EXIT.unhealthy : EXIT.ok;
 }

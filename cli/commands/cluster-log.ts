@@ -12,7 +12,6 @@ import { failed } from "../certs/files.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
-import { createTable, renderFields } from "../terminal/table.js";
 
 const PROBE_MS = 500;
 
@@ -57,10 +56,7 @@ async function readCopy({ shell: { env } }: Context, settingsFile: string): Prom
   }
 }
 
-function render(
-  { paint }: Context,
-  { term, votedFor, commitIndex, snapshotIndex, damage, entries }: StoredLog,
-): string {
+function render(context: Context, { term, votedFor, commitIndex, snapshotIndex, damage, entries }: StoredLog): string {
   const fields: (readonly [string, string])[] = [
     ["Term", votedFor === null ? String(term) : `${term}, voted for ${votedFor}`],
     ["Snapshot", snapshotIndex === 0 ? "none" : `up to index ${snapshotIndex}`],
@@ -71,6 +67,5 @@ function render(
     const time = entry.atMs === null ? "" : new Date(entry.atMs).toISOString();
     return entry.commands.map(({ kind, actor, subject }) => [entry.index, entry.term, time, kind, actor, subject]);
   });
-  const table = createTable(["INDEX", "TERM", "TIME", "COMMAND", "ACTOR", "SUBJECT"], paint);
-  return `${renderFields(fields, paint)}\n${table.render(rows)}`;
+  return `${context.fields(fields)}\n${context.table(["INDEX", "TERM", "TIME", "COMMAND", "ACTOR", "SUBJECT"], rows)}`;
 }

@@ -15,7 +15,7 @@ import { surveyedView } from "../reading.js";
 import { stateCell } from "../terminal/style.js";
 import { logCommand } from "./cluster-log.js";
 import { snapshotCommand } from "./snapshot.js";
-import { createTable, type Cell } from "../terminal/table.js";
+import type { Cell } from "../terminal/table.js";
 
 type Members = ananta.v1.MembersResponse;
 
@@ -79,7 +79,7 @@ async function status(context: Context, command: Command) {
   } else {
     const header = ["NODE", "MEMBERSHIP", "ROLE", "TERM", "APPLIED", "BEHIND", "HEARD", "RAFT", "API", "NOTE"];
     const rows = view.replicas.map((row) => statusRow(view, row, reported.get(row.nodeId ?? 0)));
-    context.print(createTable(header, context.paint).render(rows));
+    context.printTable(header, rows);
     for (const problem of view.problems) context.print(`${problem}\n`);
   }
   return view.health === "healthy" ? EXIT.ok : EXIT.unhealthy;
@@ -193,7 +193,7 @@ function printMembers(context: Context, { members, leader }: Members): void {
     apiAddress,
     nodeId === leader ? "leads" : "-",
   ]);
-  context.print(createTable(["NODE", "MEMBERSHIP", "RAFT", "API", "NOTE"], context.paint).render(rows));
+  context.printTable(["NODE", "MEMBERSHIP", "RAFT", "API", "NOTE"], rows);
 }
 
 function parseNodeId(text: string): number {

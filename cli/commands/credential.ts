@@ -11,7 +11,6 @@ import type { Context } from "../context.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 
 interface CreateOptions {
@@ -74,10 +73,9 @@ async function list(context: Context, { output }: { readonly output: Format }, c
     context.print(serialize({ apiVersion: API_VERSION, kind: "CredentialList", items }, output));
   else if (items.length === 0) context.notify("No credentials. `ananta credential create operator/NAME` makes one.");
   else
-    context.print(
-      createTable(["ID", "IDENTITY", "EXPIRES", "STATE", "BY"], context.paint).render(
-        items.map((item) => Object.values(item)),
-      ),
+    context.printTable(
+      ["ID", "IDENTITY", "EXPIRES", "STATE", "BY"],
+      items.map((item) => Object.values(item)),
     );
   return EXIT.ok;
 }

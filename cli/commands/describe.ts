@@ -19,7 +19,7 @@ import { operator, snat } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { labelText, ownCells, protocolText, statusCell } from "../objects/object-columns.js";
 import { TYPE_WORDS, objectType, parseTargets, type Target } from "../objects/resource-types.js";
-import { createTable, indent, renderFields, type Cell } from "../terminal/table.js";
+import { indent, type Cell } from "../terminal/table.js";
 import { STALE, reportAge, surveyedView, warnIfNoObjects } from "../reading.js";
 import { trafficSection } from "../traffic/traffic-tables.js";
 import { refOf } from "../objects/vip-address.js";
@@ -93,7 +93,7 @@ const DESCRIBERS: Readonly<Partial<Record<ObjectKind, Describer>>> = {
 
 const describeColumns: Describer = ({ context, object }, head) => {
   const cells = [...ownCells(object, "columns", true), ...ownCells(object, "wideColumns", true)];
-  return renderFields([...head, ...cells.map(([title, cell]) => [readable(title), cell] as const)], context.paint);
+  return context.fields([...head, ...cells.map(([title, cell]) => [readable(title), cell] as const)]);
 };
 
 interface Scene {
@@ -144,27 +144,24 @@ async function describeVip(
     else known.ranges += block.count;
   }
   return [
-    renderFields(
+    context.fields([
+      ...head,
+      ["Address", vip.address],
+      ...holdersOf(clusterView(surveys, client.clock.wallMs()))
+        .filter(({ address }) => address === vip.address)
+        .map((holder) => ["Held by", holderText(holder)] as const),
+      ...(status.muxes.length > 0 ? [["MUXes", status.muxes.join(", ")] as const] : []),
+      ...writtenFields(VIP_FIELDS, vip),
       [
-        ...head,
-        ["Address", vip.address],
-        ...holdersOf(clusterView(surveys, client.clock.wallMs()))
-          .filter(({ address }) => address === vip.address)
-          .map((holder) => ["Held by", holderText(holder)] as const),
-        ...(status.muxes.length > 0 ? [["MUXes", status.muxes.join(", ")] as const] : []),
-        ...writtenFields(VIP_FIELDS, vip),
-        [
-          "Outbound",
-          outbound
-            ? `members of ${outbound.pools.join(", ")}; at most ${outbound.maxPorts} ports per DIP and protocol`
-            : "none",
-        ],
-        ...(outbound?.destinations.length ? [["Outbound to", outbound.destinations.join(", ")] as const] : []),
-        ...(outbound?.except.length ? [["Outbound except", outbound.except.join(", ")] as const] : []),
-        ...(outbound?.priority ? [["Outbound priority", outbound.priority] as const] : []),
+        "Outbound",
+        outbound
+          ? `members of ${outbound.pools.join(", ")}; at most ${outbound.maxPorts} ports per DIP and protocol`
+          : "none",
       ],
-      context.paint,
-    ),
+      ...(outbound?.destinations.length ? [["Outbound to", outbound.destinations.join(", ")] as const] : []),
+      ...(outbound?.except.length ? [["Outbound except", outbound.except.join(", ")] as const] : []),
+      ...(outbound?.priority ? [["Outbound priority", outbound.priority] as const] : []),
+    ]),
     section(
       context,
       "Rules",
@@ -266,20 +263,17 @@ async function describePool(
     .map((member) => [memberName(member), member.host, healthText(member.health, member.reason)]);
   const timeout = backendPool.drainTimeoutSeconds;
   return [
-    renderFields(
-      [
-        ...head,
-        ["Max members", Math.max(backendPool.maxMembers, members.length)],
-        ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
-        ...(backendPool.probe ? [["Health check", healthCheckText(backendPool.probe)] as const] : []),
-        ...writtenFields(POOL_FIELDS, backendPool),
-        ...(backendPool.leaseSeconds ? [["Lease", `${backendPool.leaseSeconds} s`] as const] : []),
-        ...(backendPool.affinitySeconds ? [["Affinity", `${backendPool.affinitySeconds} s`] as const] : []),
-        ...(backendPool.carriers.length > 0 ? [["Carriers", backendPool.carriers.join(", ")] as const] : []),
-        ...(backendPool.commands ? [["Commands", commandsText(backendPool.commands)] as const] : []),
-      ],
-      context.paint,
-    ),
+    context.fields([
+      ...head,
+      ["Max members", Math.max(backendPool.maxMembers, members.length)],
+      ["Drain", timeout === 0 ? "flows end by themselves" : `flows end after ${timeout} s`],
+      ...(backendPool.probe ? [["Health check", healthCheckText(backendPool.probe)] as const] : []),
+      ...writtenFields(POOL_FIELDS, backendPool),
+      ...(backendPool.leaseSeconds ? [["Lease", `${backendPool.leaseSeconds} s`] as const] : []),
+      ...(backendPool.affinitySeconds ? [["Affinity", `${backendPool.affinitySeconds} s`] as const] : []),
+      ...(backendPool.carriers.length > 0 ? [["Carriers", backendPool.carriers.join(", ")] as const] : []),
+      ...(backendPool.commands ? [["Commands", commandsText(backendPool.commands)] as const] : []),
+    ]),
     section(context, "Members", ["DIP", "PORT", "WEIGHT", ...ifLimits("MAX-CONNECTIONS"), "HOST", "HEALTH"], members),
     left.length === 0 ? "" : section(context, "Left, and draining", ["DIP", "HOST", "HEALTH"], left),
     section(context, "Used by", ["VIP", "ADDRESS", "FOR"], users),
@@ -297,15 +291,12 @@ function describeGlobal({ context, object }: Scene, head: readonly (readonly [st
   });
   const checked = `every ${spec.intervalSeconds} s; ${spec.toleratedFailures ?? 0} failures in a row are tolerated`;
   return (
-    renderFields(
-      [
-        ...head,
-        ["DNS name", spec.dnsName],
-        ["Answers", `by ${spec.routing}, kept for ${spec.ttlSeconds} s`],
-        ["Checks", checked],
-      ],
-      context.paint,
-    ) +
+    context.fields([
+      ...head,
+      ["DNS name", spec.dnsName],
+      ["Answers", `by ${spec.routing}, kept for ${spec.ttlSeconds} s`],
+      ["Checks", checked],
+    ]) +
     section(
       context,
       "Endpoints",
@@ -340,18 +331,15 @@ async function describeMirror(
         ? "shown only to operators of the site"
         : "unknown: no host answers for it"
       : `${found.mirror.packets} packets, ${found.mirror.bytes} bytes; ${found.mirror.missed} packets left out`;
-  return renderFields(
-    [
-      ...head,
-      ["Backend", dip],
-      ["Target", `${target}, VXLAN ${vni} at UDP port 4789`],
-      ["Until", `${until}${found !== undefined && !found.mirror.isRunning ? " (it has ended)" : ""}`],
-      ["Limits", `${packetsPerSecond} packets/s, ${packetBytes} bytes of each`],
-      ["Host", found?.host ?? ""],
-      ["Copied", copied],
-    ],
-    context.paint,
-  );
+  return context.fields([
+    ...head,
+    ["Backend", dip],
+    ["Target", `${target}, VXLAN ${vni} at UDP port 4789`],
+    ["Until", `${until}${found !== undefined && !found.mirror.isRunning ? " (it has ended)" : ""}`],
+    ["Limits", `${packetsPerSecond} packets/s, ${packetBytes} bytes of each`],
+    ["Host", found?.host ?? ""],
+    ["Copied", copied],
+  ]);
 }
 
 /** Shows tenants and security groups as they are written. */
@@ -359,20 +347,17 @@ function describeRules({ context, object }: Scene, head: readonly (readonly [str
   const { tenant, securityGroup } = object;
   if (tenant) {
     const spaces = tenant.addressSpaces;
-    return renderFields(
-      [
-        ...head,
-        ["Weight", tenant.weight],
-        ["Address spaces", spaces.length === 0 ? "any" : spaces.join(", ")],
-        ["Most VIPs", tenant.maxVips ? tenant.maxVips : "no limit"],
-        ["Most rules per VIP", tenant.maxRulesPerVip],
-      ],
-      context.paint,
-    );
+    return context.fields([
+      ...head,
+      ["Weight", tenant.weight],
+      ["Address spaces", spaces.length === 0 ? "any" : spaces.join(", ")],
+      ["Most VIPs", tenant.maxVips ? tenant.maxVips : "no limit"],
+      ["Most rules per VIP", tenant.maxRulesPerVip],
+    ]);
   }
   const rules = [...(securityGroup?.rules ?? [])].sort((a, b) => a.priority - b.priority);
   return (
-    renderFields(head, context.paint) +
+    context.fields(head) +
     section(
       context,
       "Rules",
@@ -429,9 +414,7 @@ function section(
   header: readonly string[],
   rows: readonly (readonly Cell[])[],
 ): string {
-  return rows.length === 0
-    ? `${title}: none\n`
-    : `${title}:\n${indent(createTable(header, context.paint).render(rows))}`;
+  return rows.length === 0 ? `${title}: none\n` : `${title}:\n${indent(context.table(header, rows))}`;
 }
 
 async function describeProcess(context: Context, { type }: Target, name: string, command: Command): Promise<string> {
@@ -451,10 +434,10 @@ async function describeProcess(context: Context, { type }: Target, name: string,
     fields.push(["Drained", `${reason}, for ${formatDuration(ageMs)}`]);
   }
   const drops = Object.entries(mux?.counters?.drops ?? {}).map(([reason, count]) => [reason, count]);
-  if (mux === undefined) return renderFields(fields, context.paint);
+  if (mux === undefined) return context.fields(fields);
   const clients = (mux.counters?.busiestClients ?? []).map(({ client, vip, percent }) => [client, vip, `${percent} %`]);
   return (
-    renderFields(fields, context.paint) +
+    context.fields(fields) +
     section(context, "Drops", ["REASON", "PACKETS"], drops) +
     section(context, "Busiest clients", ["CLIENT", "VIP", "PACKETS"], clients)
   );

@@ -7,7 +7,6 @@ import type { Context } from "../context.js";
 import { type ReadOptions, tenantAsked } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 
 export function dipListCommand(context: Context): Command {
   return new Command("list")
@@ -36,8 +35,10 @@ async function list(context: Context, options: ReadOptions, command: Command): P
     context.print(serialize(listDocument(documents, null, false), options.output));
   } else if (rows.length === 0) context.notify("no host runs a backend");
   else {
-    const table = createTable(["TENANT", "DIP", "HOST", "LOCATOR", "NAME", "IDENTITY"], context.paint);
-    context.print(table.render(rows.map((row) => Object.values(row).map((cell) => cell || "-"))));
+    context.printTable(
+      ["TENANT", "DIP", "HOST", "LOCATOR", "NAME", "IDENTITY"],
+      rows.map((row) => Object.values(row).map((cell) => cell || "-")),
+    );
   }
   return EXIT.ok;
 }

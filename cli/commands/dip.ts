@@ -8,7 +8,7 @@ import type { Context } from "../context.js";
 import { protocolText } from "../objects/object-columns.js";
 import { EXIT, type ExitCode, SOCKETS_UNKNOWN_EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { createTable, type Cell } from "../terminal/table.js";
+import type { Cell } from "../terminal/table.js";
 import { dipListCommand } from "./dip-list.js";
 
 interface SocketsOptions {
@@ -56,10 +56,7 @@ async function sockets(
     context.print(serialize(document, output));
   } else if (hiddenBecause !== "")
     context.notify(host === "" ? `no host runs ${dip}` : `${host} does not see into ${dip}: ${hiddenBecause}`);
-  else
-    context.print(
-      createTable(["PROTOCOL", "PORT", "ADDRESS", "WAITING", "RULE"], context.paint).render(rows.map(cells)),
-    );
+  else context.printTable(["PROTOCOL", "PORT", "ADDRESS", "WAITING", "RULE"], rows.map(cells));
   if (hiddenBecause !== "") return SOCKETS_UNKNOWN_EXIT;
   return rows.some(({ address }) => address === null) ? EXIT.unhealthy : EXIT.ok;
 }

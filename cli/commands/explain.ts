@@ -8,7 +8,7 @@ import { SCHEMAS } from "../../lib/documents/schema.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { objectType, resourceType } from "../objects/resource-types.js";
-import { createTable, indent, renderFields } from "../terminal/table.js";
+import { indent } from "../terminal/table.js";
 
 export function explainCommand(context: Context): Command {
   return new Command("explain")
@@ -31,7 +31,7 @@ async function explain(context: Context, path: string | undefined, options: { re
   }
   if (kind === null) {
     const rows = KINDS.map((one) => [one, SCHEMAS[one].description ?? ""]);
-    context.print(createTable(["KIND", "MEANING"], context.paint).render(rows));
+    context.printTable(["KIND", "MEANING"], rows);
     return EXIT.ok;
   }
   const schema = SCHEMAS[kind];
@@ -46,19 +46,16 @@ async function explain(context: Context, path: string | undefined, options: { re
 }
 
 function fieldText(context: Context, title: string, field: Field): string {
-  const head = renderFields(
-    [
-      [title.includes(".") ? "Field" : "Kind", title],
-      ...(title.includes(".") ? [] : [["Version", API_VERSION] as const]),
-      ["Type", field.type],
-      ...(title.includes(".") ? [["Default", defaultText(field)] as const] : []),
-      ["Meaning", field.description],
-    ],
-    context.paint,
-  );
+  const head = context.fields([
+    [title.includes(".") ? "Field" : "Kind", title],
+    ...(title.includes(".") ? [] : [["Version", API_VERSION] as const]),
+    ["Type", field.type],
+    ...(title.includes(".") ? [["Default", defaultText(field)] as const] : []),
+    ["Meaning", field.description],
+  ]);
   if (field.fields.length === 0) return head;
   const rows = field.fields.map((below) => [below.name, below.type, defaultText(below), below.description]);
-  return `${head}Fields:\n${indent(createTable(["NAME", "TYPE", "DEFAULT", "MEANING"], context.paint).render(rows))}`;
+  return `${head}Fields:\n${indent(context.table(["NAME", "TYPE", "DEFAULT", "MEANING"], rows))}`;
 }
 
 const defaultText = ({ isRequired, defaultValue }: Field): string =>

@@ -152,7 +152,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   const exposure = exposureOf(name, options);
   const withinMs = parseDuration(options.within, "--within");
   const unused = balancingWarning(exposure.balancing, exposure.ports);
-  if (unused !== null) context.notify(`${context.paintError("warning:")} ${unused}`);
+  if (unused !== null) context.warn(unused);
   const agentless = options.agentless ?? (await askAgentless(context, command, exposure, options));
   const plan =
     options.like === undefined
@@ -182,8 +182,7 @@ async function expose(context: Context, name: string, options: ExposeOptions, co
   for (const line of services.flatMap(serviceLines)) output.say(line);
   const objects = { pool: done.changes[0]!.wanted, vip, featureLevel };
   const warning = await healthCheckWarning(context.client(command), exposure, objects).catch(afterChange(context));
-  for (const text of [...ofCarriers, warning])
-    if (text !== null) context.notify(`${context.paintError("warning:")} ${text}`);
+  for (const text of [...ofCarriers, warning]) if (text !== null) context.warn(text);
   if (services.every(isWhole)) return EXIT.ok;
   for (const hint of hasRival ? [] : undoHints(exposure, done)) context.notify(hint);
   return EXIT.unhealthy;

@@ -15,7 +15,7 @@ import { type FlowRecord, lastEventMs, recordDocument, recordOf } from "../flows
 import { isFine, secondsText, verdictOn } from "../flows/verdict.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, serialize, type Format } from "../terminal/output.js";
-import { createTable, renderFields } from "../terminal/table.js";
+import type { createTable } from "../terminal/table.js";
 import { parsePastTime, timeText } from "../terminal/times.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { AROUND_MS, silentHosts } from "./flow-why.js";
@@ -95,10 +95,9 @@ async function list(context: Context, command: Command): Promise<ExitCode> {
       ...(hasCaptures ? ["CAPTURES"] : []),
     ];
     const captured = ({ captures }: FlowRecord) => (hasCaptures ? [captures.join(",")] : []);
-    context.print(
-      createTable(header, context.paint).render(
-        records.map((record) => [...rowOf(record, hasCarried), ...captured(record)]),
-      ),
+    context.printTable(
+      header,
+      records.map((record) => [...rowOf(record, hasCarried), ...captured(record)]),
     );
   }
   if (response.hasMore) context.notify(`there are more; use --limit, up to ${LIMIT_MAX}, or another filter`);
@@ -148,14 +147,12 @@ async function compare(context: Context, good: string, bad: string, command: Com
     context.print(serialize({ ...document, bad: formatFlow(second.flow), rows }, output));
     return EXIT.ok;
   }
-  const fields = renderFields(
-    [
-      ["Good", formatFlow(first.flow)],
-      ["Bad", formatFlow(second.flow)],
-    ],
-    context.paint,
-  );
-  const table = createTable(["COMPARED", "GOOD", "BAD"], context.paint).render(
+  const fields = context.fields([
+    ["Good", formatFlow(first.flow)],
+    ["Bad", formatFlow(second.flow)],
+  ]);
+  const table = context.table(
+    ["COMPARED", "GOOD", "BAD"],
     rows.map((row) => [row.what, row.good, row.isWorse ? { text: row.bad, style: "bad" } : row.bad]),
   );
   context.print(`${fields}\n${table}`);

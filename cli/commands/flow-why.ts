@@ -14,7 +14,6 @@ import { type CommonTimer, commonTimer } from "../flows/same-age.js";
 import { type Cause, clockText, isFine, secondsText, type Verdict, verdictOn } from "../flows/verdict.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { createTable, renderFields } from "../terminal/table.js";
 import { parsePastTime, timeText } from "../terminal/times.js";
 
 /** Tolerance in ms around `--at`: clocks of applications and hosts may differ. */
@@ -216,7 +215,7 @@ function documentOf({
 const capturedText = (names: readonly string[]): string =>
   `${names.join(", ")}; save the packets with: ananta capture get FILE ${names.at(-1) ?? ""}`;
 
-function textOf({ paint }: Context, answer: Answer): string {
+function textOf(context: Context, answer: Answer): string {
   const { flow, record, returns, verdict, timer, muxes, ledger, others, silent, path } = answer;
   const missing = silent.map((host) => `No answer from ${host}\n`).join("");
   if (record === null || verdict === null) {
@@ -224,46 +223,42 @@ function textOf({ paint }: Context, answer: Answer): string {
       path === null || path.dip === ""
         ? "nowhere: its packets are dropped"
         : `${path.dip} on ${path.host}${alternativeText(path)}`;
-    const fields = renderFields(
-      [
-        ["Flow", formatFlow(flow)],
-        ["Found", { text: `no host${silent.length === 0 ? "" : " that answers"} has seen it`, style: "bad" }],
-        ["Would go to", goesTo],
-      ],
-      paint,
-    );
+    const fields = context.fields([
+      ["Flow", formatFlow(flow)],
+      ["Found", { text: `no host${silent.length === 0 ? "" : " that answers"} has seen it`, style: "bad" }],
+      ["Would go to", goesTo],
+    ]);
     const steps = (path?.steps ?? []).map(({ what, found }) => [what, found]);
-    return `${fields}\n${createTable(["STEP", "FOUND"], paint).render(steps)}${missing}`;
+    return `${fields}\n${context.table(["STEP", "FOUND"], steps)}${missing}`;
   }
   const firstPacketAtMs = Math.min(...[record, ...returns].map((one) => one.firstPacketAtMs));
   const backend = [record.machine, record.identity].filter((text) => text !== "").join(", ");
   const carried = carriedText(record);
-  const fields = renderFields(
-    [
-      ["Flow", formatFlow(record.flow)],
-      ...(carried === null ? [] : [["Carried", carried] as const]),
-      ...(backend === "" ? [] : [["Backend", backend] as const]),
-      ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
-      ...(returns.length === 0 ? [] : [["Redispatched", `not taken by ${returnsText(returns)}`] as const]),
-      ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),
-      ...(timer === null ? [] : [["Pattern", timer.text] as const]),
-      ...(ledger === null ? [] : [["Packets", ledger] as const]),
-      ...(record.captures.length === 0 ? [] : [["Captured", capturedText(record.captures)] as const]),
-      ...(others === 0
-        ? []
-        : [
-            [
-              "Older",
-              `${others} connection${others === 1 ? "" : "s"} with the same ports; --at TIME shows them`,
-            ] as const,
-          ]),
-    ],
-    paint,
-  );
-  const hops = createTable(["HOP", "NAME", "FOUND"], paint).render(
+  const fields = context.fields([
+    ["Flow", formatFlow(record.flow)],
+    ...(carried === null ? [] : [["Carried", carried] as const]),
+    ...(backend === "" ? [] : [["Backend", backend] as const]),
+    ["Result", { text: verdict.text, style: isFine(verdict) ? "good" : "bad" }],
+    ...(returns.length === 0 ? [] : [["Redispatched", `not taken by ${returnsText(returns)}`] as const]),
+    ...(answer.leftBy ? [["Left by", answer.leftBy] as const] : []),
+    ...(timer === null ? [] : [["Pattern", timer.text] as const]),
+    ...(ledger === null ? [] : [["Packets", ledger] as const]),
+    ...(record.captures.length === 0 ? [] : [["Captured", capturedText(record.captures)] as const]),
+    ...(others === 0
+      ? []
+      : [
+          [
+            "Older",
+            `${others} connection${others === 1 ? "" : "s"} with the same ports; --at TIME shows them`,
+          ] as const,
+        ]),
+  ]);
+  const hops = context.table(
+    ["HOP", "NAME", "FOUND"],
     hopsOf(record, muxes).map(({ hop, name, found }) => [hop, name, found]),
   );
-  const events = createTable(["TIME", "AFTER", "EVENT"], paint).render(
+  const events = context.table(
+    ["TIME", "AFTER", "EVENT"],
     eventsOf({ record, returns }, muxes).map(({ atMs, what }) => [
       timeText(atMs),
       secondsText(atMs - firstPacketAtMs),

@@ -10,7 +10,7 @@ import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatFlow, parseFlow } from "../flows/five-tuple.js";
 import { operator } from "../../lib/client/methods.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { createTable, renderFields, type Cell } from "../terminal/table.js";
+import type { Cell } from "../terminal/table.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { flowDiffCommand, flowListCommand } from "./flow-list.js";
 import { alternativeText, flowWhyCommand } from "./flow-why.js";
@@ -57,15 +57,13 @@ async function reset(context: Context, command: Command) {
   });
   const { hosts, muxes } = response;
   const rows = [...hosts.map((one) => ["host", one] as const), ...muxes.map((one) => ["mux", one] as const)];
-  const table = createTable(["ON", "NAME", "FLOWS"], context.paint);
-  context.print(
-    table.render(
-      rows.map(([on, { name, flows, answered }]): readonly Cell[] => [
-        on,
-        name,
-        answered ? flows : { text: "unknown: no answer", style: "bad" },
-      ]),
-    ),
+  context.printTable(
+    ["ON", "NAME", "FLOWS"],
+    rows.map(([on, { name, flows, answered }]): readonly Cell[] => [
+      on,
+      name,
+      answered ? flows : { text: "unknown: no answer", style: "bad" },
+    ]),
   );
   return rows.every(([, { answered }]) => answered) ? EXIT.ok : EXIT.unhealthy;
 }
@@ -102,17 +100,12 @@ async function explain(context: Context, words: readonly string[], command: Comm
       : host === ""
         ? `${dip} (no host has it)`
         : `${dip} on host ${host}${alternativeText(response)}`;
-  const lines = [
-    renderFields(
-      [
-        ["Flow", formatFlow(flow)],
-        ["Goes to", goesTo],
-      ],
-      context.paint,
-    ),
-    "\n",
-  ];
-  lines.push(createTable(["STEP", "FOUND"], context.paint).render(steps.map(({ what, found }) => [what, found])));
+  const fields = context.fields([
+    ["Flow", formatFlow(flow)],
+    ["Goes to", goesTo],
+  ]);
+  const stepRows = steps.map(({ what, found }) => [what, found]);
+  const lines = [fields, "\n", context.table(["STEP", "FOUND"], stepRows)];
   if (muxes.length > 0) {
     const rows = muxes.map((mux): readonly Cell[] => [
       mux.mux,
@@ -120,7 +113,7 @@ async function explain(context: Context, words: readonly string[], command: Comm
       mux.answered ? mux.dip : "?",
       mux.reason,
     ]);
-    lines.push("\n", createTable(["MUX", "IN-FLOW-TABLE", "DIP", "WHY"], context.paint).render(rows));
+    lines.push("\n", context.table(["MUX", "IN-FLOW-TABLE", "DIP", "WHY"], rows));
   }
   context.print(lines.join(""));
   return exitCode;

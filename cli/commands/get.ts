@@ -18,7 +18,6 @@ import {
   type ResourceType,
   type Target,
 } from "../objects/resource-types.js";
-import { createTable } from "../terminal/table.js";
 import {
   STALE,
   type GetOptions,
@@ -146,11 +145,13 @@ async function getObjects(
   const where = ofAll ? "" : options.allTenants === true ? " in any tenant" : ` in tenant "${options.tenant}"`;
   const matching = options.selector === undefined ? "" : ` with labels ${options.selector}`;
   const choice = { wide: options.output === "wide", tenant: options.allTenants === true };
-  const table = createTable(objectHeader(type.kind, choice), context.paint);
   return {
     documents: objects.map(documentFromWire),
     names: objects.map(({ metadata }) => `${type.name}/${metadata?.name ?? ""}`),
-    table: table.render(objects.map((object) => objectRow(object, choice))),
+    table: context.table(
+      objectHeader(type.kind, choice),
+      objects.map((object) => objectRow(object, choice)),
+    ),
     none: `no ${type.kind}${where}${matching}`,
     read,
   };
@@ -172,11 +173,13 @@ async function getProcesses(
     context.notify(`${context.paintError("error:")} ${type.name} "${name}" does not exist (NOT_FOUND)`);
     throw new ReportedError(EXIT.refused);
   }
-  const table = createTable([...listings.header, ...(wide ? listings.wideHeader : [])], context.paint);
   return {
     documents: rows.map(({ document }) => document),
     names: rows.map(({ name }) => `${type.name}/${name}`),
-    table: table.render(rows.map((row) => [...row.cells, ...(wide ? row.wideCells : [])])),
+    table: context.table(
+      [...listings.header, ...(wide ? listings.wideHeader : [])],
+      rows.map((row) => [...row.cells, ...(wide ? row.wideCells : [])]),
+    ),
     none: `no ${type.aliases[0] ?? type.name} yet`,
     read: null,
   };

@@ -19,7 +19,6 @@ import {
   type Format,
   type ReadAt,
 } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { parsePastTime, timeText } from "../terminal/times.js";
 
 interface HistoryOptions {
@@ -130,7 +129,7 @@ function objectText({ kind, name }: Change): string {
 
 /** Renders one row per change, with its changed fields below it. */
 function tableOf(context: Context, changes: readonly Change[]): string {
-  const [header = "", ...rows] = createTable(HEADER, context.paint).render(changes.map(rowOf)).split("\n");
+  const [header = "", ...rows] = context.table(HEADER, changes.map(rowOf)).split("\n");
   const lines = changes.flatMap((change, at) => [rows[at] ?? "", ...fieldLines(fieldsOf(change), change.moreFields)]);
   return [header, ...lines, ""].join("\n");
 }

@@ -153,7 +153,7 @@ async function dependenciesOf(context: Context, open: Open): Promise<Dependencie
     site,
     processes: new Processes(server, context.shell.env.clock),
     say: (line) => context.print(`${line}\n`),
-    warn: (line) => context.notify(`${context.paintError("warning:")} ${line}`),
+    warn: (line) => context.warn(line),
     progress: (text) => context.progress.show(text),
   };
 }

@@ -8,7 +8,6 @@ import { namedService } from "../objects/named-service.js";
 import { surveyedView } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { reportedHosts } from "../status/cluster-rows.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
@@ -61,7 +60,7 @@ async function show(
     roundTripMs === null ? "unknown" : `${roundTripMs} ms`,
     otherRegionBytes === null ? "another site" : `${otherRegionBytes} bytes`,
   ]);
-  context.print(createTable(header, context.paint).render(cells));
+  context.printTable(header, cells);
   return EXIT.ok;
 }
 

@@ -24,7 +24,7 @@ import { fieldLine } from "../objects/field-lines.js";
 import { objectChange, type ObjectChange } from "../objects/object-changes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
 import { snatPlans, type SnatPlan } from "../objects/snat-plan.js";
-import { createTable, indent, type Cell } from "../terminal/table.js";
+import { indent, type Cell } from "../terminal/table.js";
 
 interface PlanOptions {
   readonly filename: readonly string[];
@@ -169,7 +169,7 @@ function snatTable(context: Context, plans: readonly SnatPlan[]): string {
     vipsNeeded(one),
   ]);
   const header = ["VIP", "PORTS", "DIPS", "PORTS-PER-DIP", "MIN-PORTS", "PROMISED", "VIPS-NEEDED"];
-  return createTable(header, context.paint).render(rows);
+  return context.table(header, rows);
 }
 
 /**

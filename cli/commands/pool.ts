@@ -12,7 +12,6 @@ import { type ReadOptions, reportAge, STALE, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, type ReadAt, serialize } from "../terminal/output.js";
 import { stateCell } from "../terminal/style.js";
-import { createTable } from "../terminal/table.js";
 import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 import { carrierNotes, lastRunOf, useOf } from "../objects/member-notes.js";
 import { addMemberCommands } from "./pool-members.js";
@@ -70,7 +69,7 @@ async function health(context: Context, names: readonly string[], options: ReadO
       notes[at] || (ofAll ? "" : " "), // " " avoids "<none>" in the last column
       ...(ofAll ? [member.tenant] : []),
     ]);
-    context.print(createTable(header, context.paint).render(rows));
+    context.printTable(header, rows);
   }
   return members.every(({ health: is, standby }) => WANTED.has(is) || standby) ? EXIT.ok : EXIT.unhealthy;
 }

@@ -24,7 +24,7 @@ import { causeDocument, scopeDocument, scopeText, diagnosisText } from "../scope
 import { judge, type Diagnosis, withSiteFaults } from "../scope/diagnosis.js";
 import { SCOPE_EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { type Paint, renderFields } from "../terminal/table.js";
+import type { Paint } from "../terminal/table.js";
 import type { Client } from "../../lib/client/client.js";
 
 // Asynchronous because all actions are.
@@ -35,14 +35,11 @@ async function explainSymptom(context: Context, name: string | undefined): Promi
   if (found === null) throw new UsageError(`--symptom: "${name}" is not known; use ${SYMPTOMS.join(", ")}`);
   const { layer, text, next, isPossiblyOurs } = found;
   context.print(
-    renderFields(
-      [
-        ["Layer", layer],
-        ["Meaning", text],
-        ["Look at", next],
-      ],
-      context.paint,
-    ),
+    context.fields([
+      ["Layer", layer],
+      ["Meaning", text],
+      ["Look at", next],
+    ]),
   );
   return SCOPE_EXIT[isPossiblyOurs ? "L4 OK" : "behind the backend"];
 }

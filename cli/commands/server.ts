@@ -12,7 +12,6 @@ import { STALE } from "../reading.js";
 import { scrapeConfigs, targetsOf } from "../site/prometheus.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 
 /** Connect timeout in ms for the check that a metrics port is reachable. */
@@ -61,8 +60,8 @@ async function prometheus(context: Context, command: Command) {
   const reaches = await Promise.all(targets.map(({ address }) => context.shell.env.network.probe(address, PROBE_MS)));
   const closed = targets.filter((_, at) => reaches[at] !== "listening").map(({ address }) => address);
   if (closed.length > 0)
-    context.notify(
-      `${context.paintError("warning:")} nothing answers at ${listed(closed)}; on a server that was set up without ` +
+    context.warn(
+      `nothing answers at ${listed(closed)}; on a server that was set up without ` +
         '--metrics, put 0.0.0.0 into "opsAddress" in /etc/ananta/*.json, and run: ananta restart',
     );
   return EXIT.ok;
@@ -85,7 +84,7 @@ async function list(context: Context, { output, stale = false }: Options, comman
       address,
       ...[nodeId === 0 ? "" : String(nodeId), manager, mux, host].map((text) => text || "-"),
     ]);
-    context.print(createTable(["NAME", "ADDRESS", "NODE", "MANAGER", "MUX", "HOST"], context.paint).render(rows));
+    context.printTable(["NAME", "ADDRESS", "NODE", "MANAGER", "MUX", "HOST"], rows);
     const sharing = items.filter(({ sharesKey, leaving }) => sharesKey && !leaving).map(({ name }) => name);
     if (sharing.length > 0)
       context.notify(`The roles share one key on ${listed(sharing)}. If that stays so, run there: ananta sync-keys`);
@@ -135,8 +134,7 @@ async function remove(context: Context, name: string, options: Options, command:
   else context.print(`server/${name} removed${dryRun ? " (dry run)" : ""}; voters: ${voters.join(", ")}\n`);
   for (const id of revokedTokens)
     context.notify(`token/${id} ${dryRun ? "would be " : ""}revoked, because ${name} knows it`);
-  for (const id of keptTokens)
-    context.notify(`${context.paintError("warning:")} ${name} may know a valid token; run: ananta token revoke ${id}`);
+  for (const id of keptTokens) context.warn(`${name} may know a valid token; run: ananta token revoke ${id}`);
   if (!dryRun) context.notify(`If ${name} still exists, run there as root: ananta leave`);
   const roles = dryRun ? [] : (response.server?.roles ?? []);
   if (roles.includes("manager"))

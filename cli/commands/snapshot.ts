@@ -16,7 +16,6 @@ import { restoreReplica, snapshotFacts } from "../snapshot/restore-replica.js";
 import { downloadSnapshot } from "../snapshot/snapshot-download.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { renderFields } from "../terminal/table.js";
 
 /** Default number of backups to keep. */
 const KEEP = 14;
@@ -143,15 +142,12 @@ async function restore(context: Context, path: string, command: Command) {
 
 function describe(context: Context, path: string, { clusterId, clusterEpoch, snapshot }: SnapshotFileFacts): string {
   const { meta, byteCount, digest } = snapshot;
-  return renderFields(
-    [
-      ["File", path],
-      ["Cluster", `${clusterId}, epoch ${clusterEpoch}`],
-      ["State", `index ${meta.index}, term ${meta.term}`],
-      ["Voters", meta.membership.voters.join(", ")],
-      ["Size", `${byteCount} bytes`],
-      ["Digest", digest],
-    ],
-    context.paint,
-  );
+  return context.fields([
+    ["File", path],
+    ["Cluster", `${clusterId}, epoch ${clusterEpoch}`],
+    ["State", `index ${meta.index}, term ${meta.term}`],
+    ["Voters", meta.membership.voters.join(", ")],
+    ["Size", `${byteCount} bytes`],
+    ["Digest", digest],
+  ]);
 }

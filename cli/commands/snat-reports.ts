@@ -12,7 +12,6 @@ import { protocolText } from "../objects/object-columns.js";
 import { formatOption, isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
 import { STALE, TABLE_FORMAT, reportAge, warnIfOnlyTable } from "../reading.js";
 import { reportUsage } from "./snat-usage.js";
-import { createTable } from "../terminal/table.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { blockOf } from "../../lib/client/message-parts.js";
 
@@ -80,8 +79,10 @@ async function reportOwner(context: Context, command: Command, portText: string)
     const header = ["VIP", "PROTOCOL", "PORTS", "TENANT", "DIP", "FROM", "UNTIL", "STATE"];
     const isNamed = intervals.some(({ name, identity }) => name !== "" || identity !== "");
     const backend = ({ name, identity }: Interval): string[] => (isNamed ? [name || "-", identity || "-"] : []);
-    const table = createTable(isNamed ? [...header, "NAME", "IDENTITY"] : header, context.paint);
-    context.print(table.render(intervals.map((interval) => [...intervalRow(interval), ...backend(interval)])));
+    context.printTable(
+      isNamed ? [...header, "NAME", "IDENTITY"] : header,
+      intervals.map((interval) => [...intervalRow(interval), ...backend(interval)]),
+    );
   } else context.notify(atMs === 0 ? "no DIP owns it" : `no owner is known at ${timeText(atMs)}`);
   for (const gap of gaps) {
     const from = gap.fromMs === 0 ? "its beginning" : timeText(gap.fromMs);
@@ -180,7 +181,7 @@ async function reportForecast(context: Context, command: Command): Promise<ExitC
         spanSeconds === 0 ? "no history yet" : `the last ${spanText(spanSeconds)}`,
       ];
     });
-    context.print(createTable(header, context.paint).render(cells));
+    context.printTable(header, cells);
   }
   return EXIT.ok;
 }

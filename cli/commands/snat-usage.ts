@@ -13,7 +13,6 @@ import { protocolText } from "../objects/object-columns.js";
 import { reportAge, warnIfOnlyTable } from "../reading.js";
 import { EXIT, UsageError, type ExitCode } from "../terminal/exit-codes.js";
 import { isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 
 interface UsageOptions {
@@ -65,7 +64,11 @@ export async function reportUsage(context: Context, command: Command): Promise<E
     const documents = rows.map((row) => usageDocument(row, by));
     context.print(serialize(listDocument(documents, { index, ageMs }, stale), output));
   } else if (rows.length === 0) context.notify("no DIP may own ports, and none does");
-  else context.print(createTable(header(by), context.paint).render(rows.map((row) => cells(row, by))));
+  else
+    context.printTable(
+      header(by),
+      rows.map((row) => cells(row, by)),
+    );
   return EXIT.ok;
 }
 

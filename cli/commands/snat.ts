@@ -9,7 +9,7 @@ import { snat } from "../../lib/client/methods.js";
 import { protocolText } from "../objects/object-columns.js";
 import { formatOption, isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
 import { snatReportCommands } from "./snat-reports.js";
-import { createTable, type Cell } from "../terminal/table.js";
+import type { Cell } from "../terminal/table.js";
 import { STALE, reportAge } from "../reading.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { blockOf } from "../../lib/client/message-parts.js";
@@ -55,7 +55,10 @@ async function list(context: Context, command: Command) {
   else {
     const wide = output === "wide";
     const header = ["VIP", "PROTOCOL", "PORTS", "COUNT", "DIP", "HOST", "STATE", ...(wide ? ["TENANT", "RANGES"] : [])];
-    context.print(createTable(header, context.paint).render(blocks.map((block) => row(block, wide))));
+    context.printTable(
+      header,
+      blocks.map((block) => row(block, wide)),
+    );
   }
   return EXIT.ok;
 }

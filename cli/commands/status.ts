@@ -16,7 +16,7 @@ import { formatDuration } from "../terminal/durations.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Document, type Format } from "../terminal/output.js";
 import { stateCell } from "../terminal/style.js";
-import { createTable, renderFields, type Cell } from "../terminal/table.js";
+import { createTable, type Cell } from "../terminal/table.js";
 import { surveyedView } from "../reading.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { holderLines, holdersOf, withSoleMuxes } from "../status/address-holders.js";
@@ -118,12 +118,12 @@ function statusText(context: Context, view: ClusterView, survival: Survival, wid
     ]),
   );
   return [
-    renderFields(fields, context.paint),
+    context.fields(fields),
     table("Replicas", clusterListings(view, "Replica")),
     table("MUXes", clusterListings(view, "Mux")),
     table("Hosts", clusterListings(view, "Host", !wide)),
     holderLines(view, wide),
-    wide && stages.length > 0 ? `\n${createTable(STAGE_HEADER, context.paint).render(stages)}` : "",
+    wide && stages.length > 0 ? `\n${context.table(STAGE_HEADER, stages)}` : "",
     view.problems.length > 0 ? `\nProblems:\n${view.problems.map((problem) => `  - ${problem}\n`).join("")}` : "",
   ].join("");
 }

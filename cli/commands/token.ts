@@ -8,7 +8,6 @@ import { createToken } from "../../lib/enrolment/tokens.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 
 interface CreateOptions {
@@ -56,8 +55,8 @@ async function create(context: Context, { roles, life, uses, tenant, output }: C
     usesMax: Number(uses ?? 0),
   });
   if (uses === undefined && tenant === undefined && granted.some((role) => role === "manager" || role === "operator"))
-    context.notify(
-      `${context.paintError("warning:")} this token gives all rights over the site to any number of servers; ` +
+    context.warn(
+      `this token gives all rights over the site to any number of servers; ` +
         "limit it with --uses 1, or --roles mux,host",
     );
   const expires = timeText(expiresAtMs);
@@ -99,7 +98,7 @@ async function list(context: Context, output: Format, command: Command) {
       ];
     });
     const columns = ["ID", "ROLES", "USES", "EXPIRES", "STATE", "BY", "MANAGERS-LEFT"];
-    context.print(createTable(columns, context.paint).render(rows));
+    context.printTable(columns, rows);
   }
   return EXIT.ok;
 }

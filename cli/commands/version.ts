@@ -4,7 +4,6 @@ import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { surveyedView } from "../reading.js";
 
 interface VersionOptions {
@@ -43,6 +42,6 @@ async function version(context: Context, command: Command) {
     answer?.version ?? "unreachable",
     note === "" ? " " : note,
   ]);
-  context.print(createTable(["REPLICA", "ADDRESS", "VERSION", "NOTE"], context.paint).render(rows));
+  context.printTable(["REPLICA", "ADDRESS", "VERSION", "NOTE"], rows);
   return EXIT.ok;
 }

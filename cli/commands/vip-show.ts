@@ -13,7 +13,6 @@ import { protocolText } from "../objects/object-columns.js";
 import { type ReadOptions, reportAge, STALE, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, type ReadAt, serialize } from "../terminal/output.js";
-import { createTable } from "../terminal/table.js";
 import { vipRefOf } from "../objects/vip-address.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
@@ -55,7 +54,7 @@ async function show(context: Context, named: readonly string[], options: ReadOpt
       entry.pool,
       ...(ofAll ? [entry.tenant] : []),
     ]);
-    context.print(createTable(header, context.paint).render(rows));
+    context.printTable(header, rows);
   }
   return EXIT.ok;
 }
