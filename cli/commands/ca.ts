@@ -4,14 +4,13 @@ import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import { sleep } from "../../lib/runtime/env.js";
 import { requireServerFile, SERVER_FILES, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
 import { namesBehind, rotationProblems, siteKeys, type SiteKeys } from "../certs/site-keys.js";
 import type { Context } from "../context.js";
 import { parseDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { timeText } from "../terminal/times.js";
 
 const POLL_MS = 500;
@@ -46,7 +45,7 @@ async function show(context: Context, { output }: { readonly output: Format }, c
   const { pin, generation, rotatedAtMs, hasFormerMuxKey } = keys.authority;
   const rotated = rotatedAtMs === 0 ? null : timeText(rotatedAtMs);
   const facts = { pin, generation, rotated, serversBehind: namesBehind(keys), hasFormerMuxKey };
-  if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "CA", ...facts }, output));
+  if (isStructured(output)) context.print(serializeAs("CA", facts, output));
   else context.print(`Pin:         ${pin}\nGeneration:  ${generation}\nRotated:     ${rotated ?? "never"}\n`);
   return report(context, keys);
 }

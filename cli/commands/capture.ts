@@ -5,7 +5,7 @@ import { operator } from "../../lib/client/methods.js";
 import { AnantaError, type ErrorCode } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
 import { listed } from "../../lib/core/listed.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { capturedPackets, type CapturingPlace } from "../captures/captured-packets.js";
 import { pcapngFile } from "../captures/pcapng-file.js";
@@ -15,7 +15,7 @@ import { listText } from "../objects/object-columns.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { untilInterrupted } from "../terminal/interruption.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, type Format, serializeAs } from "../terminal/output.js";
 import type { Cell } from "../terminal/table.js";
 import { timeText } from "../terminal/times.js";
 import { vipAddressOf } from "../objects/vip-address.js";
@@ -209,7 +209,7 @@ async function list(context: Context, command: Command) {
       endsAt: timeText(capture.endsAtMs),
       places: capture.places.map(nameOf),
     }));
-    context.print(serialize({ apiVersion: API_VERSION, kind: "CaptureList", items }, output));
+    context.print(serializeAs("CaptureList", { items }, output));
     return noteSilent(context, places);
   }
   if (captures.length === 0) {

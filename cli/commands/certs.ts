@@ -7,11 +7,10 @@ import { isIP } from "node:net";
 import { join, resolve } from "node:path";
 import { ROLES, identityPath, identityUri, parseIdentity, type Identity } from "../../lib/core/identity.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { CertificateFacts } from "../certs/inspect.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, type Format, serializeAs } from "../terminal/output.js";
 
 const CA_FOLDER = "ananta-ca";
 const FOLDER = "ananta-certs";
@@ -150,7 +149,7 @@ async function show(context: Context, given: readonly string[], { output }: { re
   for (const file of files) found.push(...(await inspect(file, nowMs, origins)));
   if (found.length === 0) throw new AnantaError("NOT_FOUND", `no certificates in ${paths.join(", ")}`);
   if (isStructured(output)) {
-    context.print(serialize({ apiVersion: API_VERSION, kind: "CertificateList", items: found }, output));
+    context.print(serializeAs("CertificateList", { items: found }, output));
   } else {
     const header = ["FILE", "IDENTITY", "EXPIRES", "DAYS", "STATE"];
     const wide = output === "wide" ? ["TRUST-DOMAIN", "HOSTS", "ISSUER", "FINGERPRINT"] : [];

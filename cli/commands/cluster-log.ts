@@ -4,14 +4,13 @@ import { cp, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import { readSettings } from "../../lib/runtime/settings.js";
 import { configOf, managerSettings } from "../../manager/settings.js";
 import { readStoredLog, type StoredLog } from "../../manager/stored-log.js";
 import { failed } from "../certs/files.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 
 const PROBE_MS = 500;
 
@@ -25,7 +24,7 @@ export const logCommand = (context: Context): Command =>
 async function print(context: Context, command: Command) {
   const { config, output } = command.opts<{ readonly config: string; readonly output: Format }>();
   const log = await readCopy(context, config);
-  if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "RaftLog", ...log }, output));
+  if (isStructured(output)) context.print(serializeAs("RaftLog", log, output));
   else context.print(render(context, log));
   return EXIT.ok;
 }

@@ -2,7 +2,6 @@
 import { Command } from "commander";
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, LEVEL_OF } from "../../lib/core/feature-level.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaRow } from "../status/cluster-rows.js";
 import { buildText, type ClusterView, commonLevel, withoutLevel } from "../status/cluster-view.js";
@@ -10,7 +9,7 @@ import type { Context } from "../context.js";
 import { formatDuration } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { cluster, servers } from "../../lib/client/methods.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, type Format, serializeAs } from "../terminal/output.js";
 import { surveyedView } from "../reading.js";
 import { stateCell } from "../terminal/style.js";
 import { logCommand } from "./cluster-log.js";
@@ -74,8 +73,7 @@ async function status(context: Context, command: Command) {
       note: row.note,
     }));
     const leader = view.leader?.nodeId ?? null;
-    const document = { apiVersion: API_VERSION, kind: "Cluster", health: view.health, leader, replicas };
-    context.print(serialize({ ...document, problems: view.problems }, output));
+    context.print(serializeAs("Cluster", { health: view.health, leader, replicas, problems: view.problems }, output));
   } else {
     const header = ["NODE", "MEMBERSHIP", "ROLE", "TERM", "APPLIED", "BEHIND", "HEARD", "RAFT", "API", "NOTE"];
     const rows = view.replicas.map((row) => statusRow(view, row, reported.get(row.nodeId ?? 0)));

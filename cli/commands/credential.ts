@@ -2,7 +2,6 @@
 import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import { newKey, proofOf } from "../../lib/runtime/key-proof.js";
 import { credentialText } from "../../lib/runtime/node/tls/credential-file.js";
 import { readIfPresent, writePrivate } from "../certs/files.js";
@@ -10,7 +9,7 @@ import { siteKeys } from "../certs/site-keys.js";
 import type { Context } from "../context.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { timeText } from "../terminal/times.js";
 
 interface CreateOptions {
@@ -69,8 +68,7 @@ async function list(context: Context, { output }: { readonly output: Format }, c
     state,
     createdBy,
   }));
-  if (isStructured(output))
-    context.print(serialize({ apiVersion: API_VERSION, kind: "CredentialList", items }, output));
+  if (isStructured(output)) context.print(serializeAs("CredentialList", { items }, output));
   else if (items.length === 0) context.notify("No credentials. `ananta credential create operator/NAME` makes one.");
   else
     context.printTable(

@@ -2,12 +2,12 @@
 import { Command } from "commander";
 import { operator } from "../../lib/client/methods.js";
 import { parseIpAddress } from "../../lib/core/address.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { protocolText } from "../objects/object-columns.js";
 import { EXIT, type ExitCode, SOCKETS_UNKNOWN_EXIT } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, type Format, serializeAs } from "../terminal/output.js";
 import type { Cell } from "../terminal/table.js";
 import { dipListCommand } from "./dip-list.js";
 
@@ -52,8 +52,7 @@ async function sockets(
   const hiddenBecause = host === "" ? "no host runs it" : seen ? seen.hiddenBecause : "the host did not answer";
   const rows = hiddenBecause === "" ? rowsOf(seen?.sockets ?? [], served, dip) : [];
   if (isStructured(output)) {
-    const document = { apiVersion: API_VERSION, kind: "DipSockets", tenant, dip, host, hiddenBecause, ports: rows };
-    context.print(serialize(document, output));
+    context.print(serializeAs("DipSockets", { tenant, dip, host, hiddenBecause, ports: rows }, output));
   } else if (hiddenBecause !== "")
     context.notify(host === "" ? `no host runs ${dip}` : `${host} does not see into ${dip}: ${hiddenBecause}`);
   else context.printTable(["PROTOCOL", "PORT", "ADDRESS", "WAITING", "RULE"], rows.map(cells));

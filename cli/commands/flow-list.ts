@@ -14,7 +14,7 @@ import { differenceOf } from "../flows/difference.js";
 import { type FlowRecord, lastEventMs, recordDocument, recordOf } from "../flows/record.js";
 import { isFine, secondsText, verdictOn } from "../flows/verdict.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, listDocument, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, listDocument, serialize, type Format, serializeAs } from "../terminal/output.js";
 import type { createTable } from "../terminal/table.js";
 import { parsePastTime, timeText } from "../terminal/times.js";
 import { vipAddressOf } from "../objects/vip-address.js";
@@ -143,8 +143,8 @@ async function compare(context: Context, good: string, bad: string, command: Com
   const [first, second] = [await newest(client, good), await newest(client, bad)];
   const rows = differenceOf(first, second);
   if (isStructured(output)) {
-    const document = { apiVersion: API_VERSION, kind: "FlowDifference", good: formatFlow(first.flow) };
-    context.print(serialize({ ...document, bad: formatFlow(second.flow), rows }, output));
+    const flows = { good: formatFlow(first.flow), bad: formatFlow(second.flow) };
+    context.print(serializeAs("FlowDifference", { ...flows, rows }, output));
     return EXIT.ok;
   }
   const fields = context.fields([

@@ -3,13 +3,13 @@
  * other subcommands show records of flows.
  */
 import { Command, Option } from "commander";
-import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { formatFlow, parseFlow } from "../flows/five-tuple.js";
 import { operator } from "../../lib/client/methods.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, type Format, serializeAs } from "../terminal/output.js";
 import type { Cell } from "../terminal/table.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { flowDiffCommand, flowListCommand } from "./flow-list.js";
@@ -77,8 +77,6 @@ async function explain(context: Context, words: readonly string[], command: Comm
   const exitCode = dip === "" || host === "" ? EXIT.unhealthy : EXIT.ok;
   if (isStructured(output)) {
     const document = {
-      apiVersion: API_VERSION,
-      kind: "FlowExplanation",
       flow: formatFlow(flow),
       dip,
       host,
@@ -91,7 +89,7 @@ async function explain(context: Context, words: readonly string[], command: Comm
         reason: mux.reason,
       })),
     };
-    context.print(serialize(document, output));
+    context.print(serializeAs("FlowExplanation", document, output));
     return exitCode;
   }
   const goesTo: Cell =

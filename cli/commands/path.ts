@@ -1,13 +1,13 @@
 /** `ananta path show`: mode, round-trip time and cross-region bytes of each endpoint of a service. */
 import { Command } from "commander";
 import type { DecodedObject } from "../../lib/client/object-client.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { ClusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
 import { namedService } from "../objects/named-service.js";
 import { surveyedView } from "../reading.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { reportedHosts } from "../status/cluster-rows.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
@@ -49,7 +49,7 @@ async function show(
   const view = await surveyedView(context, command);
   const rows = global === null ? vips.map((vip) => rowOf(vip, view)) : rowsOf(global, vips, view);
   if (isStructured(output)) {
-    context.print(serialize({ apiVersion: API_VERSION, kind: "Path", name, endpoints: rows }, output));
+    context.print(serializeAs("Path", { name, endpoints: rows }, output));
     return EXIT.ok;
   }
   const header = ["ENDPOINT", "ADDRESS", "MODE", "ROUND-TRIP", "OTHER-REGIONS"];

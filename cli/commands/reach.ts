@@ -5,12 +5,12 @@ import type { DecodedObject } from "../../lib/client/object-client.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
 import type { IpAddress } from "../../lib/core/brands.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { namedService } from "../objects/named-service.js";
 import { serviceProblem } from "../objects/object-columns.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
 interface ReachOptions {
@@ -61,7 +61,7 @@ async function reach(context: Context, options: ReachOptions, command: Command):
   );
   if (isStructured(output)) {
     const elsewhere = others.map(({ name, address: at }) => ({ name, address: at }));
-    context.print(serialize({ apiVersion: API_VERSION, kind: "Reach", from, to, vips: answers, elsewhere }, output));
+    context.print(serializeAs("Reach", { from, to, vips: answers, elsewhere }, output));
   } else {
     for (const { vip, address: at, reason } of answers)
       context.print(

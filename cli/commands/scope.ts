@@ -23,7 +23,7 @@ import { askedFlow, carriedFlows, connectAll, flowOf, type Service, withPaths } 
 import { causeDocument, scopeDocument, scopeText, diagnosisText } from "../scope/text.js";
 import { judge, type Diagnosis, withSiteFaults } from "../scope/diagnosis.js";
 import { SCOPE_EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, serialize, type Format, serializeAs } from "../terminal/output.js";
 import type { Paint } from "../terminal/table.js";
 import type { Client } from "../../lib/client/client.js";
 
@@ -140,7 +140,7 @@ async function scopeOutbound(
   const diagnosis = judgeOutbound({ tenant, dip }, { shares, withoutPorts, hosts, failed });
   if (isStructured(output)) {
     const document = { outcome: diagnosis.outcome, ...causeDocument(diagnosis), tenant, dip };
-    context.print(serialize({ apiVersion: API_VERSION, kind: "Scope", ...document }, output));
+    context.print(serializeAs("Scope", document, output));
   } else {
     const can = diagnosis.cause === null ? "can open connections" : "cannot open all its connections";
     context.print(diagnosisText(`${dip} ${can} to the outside`, diagnosis, context.paint, true));

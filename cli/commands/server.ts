@@ -3,7 +3,6 @@ import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { clusterView, type ClusterView } from "../status/cluster-view.js";
 import type { Context } from "../context.js";
@@ -11,7 +10,7 @@ import { cleanUpLines, membershipsOf } from "../objects/memberships.js";
 import { STALE } from "../reading.js";
 import { scrapeConfigs, targetsOf } from "../site/prometheus.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { timeText } from "../terminal/times.js";
 
 /** Connect timeout in ms for the check that a metrics port is reachable. */
@@ -75,7 +74,7 @@ async function list(context: Context, { output, stale = false }: Options, comman
   ]);
   const view = clusterView(surveys, context.shell.env.clock.wallMs());
   const items = response.servers.map((server) => described(server, view));
-  if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "ServerList", items }, output));
+  if (isStructured(output)) context.print(serializeAs("ServerList", { items }, output));
   else if (output === "name") context.print(items.map(({ name }) => `server/${name}\n`).join(""));
   else if (items.length === 0) context.notify("No servers have joined: this site was not created by `ananta init`.");
   else {
@@ -129,8 +128,7 @@ async function remove(context: Context, name: string, options: Options, command:
   const { response } = await client.changeAgain(servers.removeServer, { name, dryRun, keepToken });
   const { voters, revokedTokens, keptTokens } = response;
   const removal = { name, dryRun, voters, revokedTokens, keptTokens };
-  if (isStructured(output))
-    context.print(serialize({ apiVersion: API_VERSION, kind: "ServerRemoval", ...removal }, output));
+  if (isStructured(output)) context.print(serializeAs("ServerRemoval", removal, output));
   else context.print(`server/${name} removed${dryRun ? " (dry run)" : ""}; voters: ${voters.join(", ")}\n`);
   for (const id of revokedTokens)
     context.notify(`token/${id} ${dryRun ? "would be " : ""}revoked, because ${name} knows it`);

@@ -5,7 +5,6 @@
  */
 import { Command, Option } from "commander";
 import { join } from "node:path";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import { writeSnapshotFile, type SnapshotFileFacts } from "../../manager/raft/index.js";
 import { readStoppedReplica } from "../../manager/stopped-replica.js";
 import { configOf, managerSettings, type ManagerSettings } from "../../manager/settings.js";
@@ -15,7 +14,7 @@ import type { Context } from "../context.js";
 import { restoreReplica, snapshotFacts } from "../snapshot/restore-replica.js";
 import { downloadSnapshot } from "../snapshot/snapshot-download.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, serializeAs, type Format } from "../terminal/output.js";
 
 /** Default number of backups to keep. */
 const KEEP = 14;
@@ -117,10 +116,9 @@ async function status(context: Context, path: string, command: Command) {
     const { meta, byteCount, digest } = facts.snapshot;
     const { clusterId, clusterEpoch } = facts;
     const { voters, learners } = meta.membership;
-    const document = { apiVersion: API_VERSION, kind: "SnapshotFile", path, clusterId, clusterEpoch };
-    context.print(
-      serialize({ ...document, index: meta.index, term: meta.term, voters, learners, byteCount, digest }, output),
-    );
+    const { index, term } = meta;
+    const document = { path, clusterId, clusterEpoch, index, term, voters, learners, byteCount, digest };
+    context.print(serializeAs("SnapshotFile", document, output));
   } else context.print(describe(context, path, facts));
   return EXIT.ok;
 }

@@ -2,12 +2,11 @@
 import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
 import { checkRoles, SERVER_ROLES } from "../../lib/core/join-token.js";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { createToken } from "../../lib/enrolment/tokens.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
-import { type Format, formatOption, isStructured, serialize } from "../terminal/output.js";
+import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { timeText } from "../terminal/times.js";
 
 interface CreateOptions {
@@ -61,7 +60,7 @@ async function create(context: Context, { roles, life, uses, tenant, output }: C
     );
   const expires = timeText(expiresAtMs);
   if (isStructured(output)) {
-    context.print(serialize({ apiVersion: API_VERSION, kind: "Token", id, token: text, expires, joinCommand }, output));
+    context.print(serializeAs("Token", { id, token: text, expires, joinCommand }, output));
   } else {
     context.notify(`token/${id} created. Until ${expires}, run as root on a new server:`);
     context.print(`${joinCommand}\n`);
@@ -82,7 +81,7 @@ async function list(context: Context, output: Format, command: Command) {
     tenant,
     managersLeft: managersLeft ?? null,
   }));
-  if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "TokenList", items }, output));
+  if (isStructured(output)) context.print(serializeAs("TokenList", { items }, output));
   else if (items.length === 0) context.notify("No tokens. `ananta token create` makes one.");
   else {
     const rows = items.map(({ id, roles, uses, usesMax, expires, state, createdBy, managersLeft, tenant }) => {

@@ -2,14 +2,14 @@
 import { Command, Option } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Timer } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { type ReadOptions, tenantAsked } from "../reading.js";
 import { parseSeconds } from "../terminal/durations.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, serialize } from "../terminal/output.js";
+import { formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { missingTexts, readTraffic, type TrafficReport } from "../traffic/traffic-report.js";
 import { type List, type RateLayout, rateTable } from "../traffic/traffic-tables.js";
 import { vipRefOf } from "../objects/vip-address.js";
@@ -73,7 +73,7 @@ async function top(context: Context, vip: string | undefined, options: TopOption
   const { output } = options;
   if (options.once !== true && !isStructured(output)) return follow(context, client, view);
   const report = await measure(context, client, view);
-  if (isStructured(output)) context.print(serialize({ apiVersion: API_VERSION, kind: "Traffic", ...report }, output));
+  if (isStructured(output)) context.print(serializeAs("Traffic", report, output));
   else context.print(tablesOf(context, report, view));
   for (const note of notesOf(report)) context.notify(note);
   return report.missingHosts.length === 0 ? EXIT.ok : EXIT.unhealthy;

@@ -1,9 +1,8 @@
 /** `ananta version`: shows the versions of this program and of each replica. */
 import { Command } from "commander";
-import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
-import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, type Format, serializeAs } from "../terminal/output.js";
 import { surveyedView } from "../reading.js";
 
 interface VersionOptions {
@@ -24,7 +23,7 @@ async function version(context: Context, command: Command) {
   const own = context.shell.version;
   // Print our own version first, so that it is shown even if no replica answers.
   if (!isStructured(output)) context.print(`ananta ${own}\n`);
-  else if (client) context.print(serialize({ apiVersion: API_VERSION, kind: "Version", client: own }, output));
+  else if (client) context.print(serializeAs("Version", { client: own }, output));
   if (client) return EXIT.ok;
   const { replicas } = await surveyedView(context, command);
   if (isStructured(output)) {
@@ -33,7 +32,7 @@ async function version(context: Context, command: Command) {
       address,
       version: answer?.version ?? null,
     }));
-    context.print(serialize({ apiVersion: API_VERSION, kind: "Version", client: own, replicas: versions }, output));
+    context.print(serializeAs("Version", { client: own, replicas: versions }, output));
     return EXIT.ok;
   }
   const rows = replicas.map(({ nodeId, address, answer, note }) => [

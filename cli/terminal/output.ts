@@ -34,4 +34,8 @@ export function serialize(document: Document, format: "json" | "yaml"): string {
   return stringify(document, { lineWidth: 0, aliasDuplicateObjects: false, compat: "yaml-1.1" });
 }
 
+/** Serializes a document of this kind. */
+export const serializeAs = (kind: string, fields: object, format: "json" | "yaml"): string =>
+  serialize({ apiVersion: API_VERSION, kind, ...fields }, format);
+
 export const isStructured = (format: Format): format is "json" | "yaml" => format === "json" || format === "yaml";
