@@ -10,12 +10,13 @@
  */
 import type { Port } from "../lib/core/brands.js";
 import { messageOf } from "../lib/core/errors.js";
+import { groupBy } from "../lib/core/group-by.js";
 import { BulkCheck } from "./bulk-check.js";
 import { countsText } from "./data-path.js";
 import type { ApiObject, OwnedPorts, ReplicaView } from "./control/manager-api.js";
 import type { EmbeddedSite } from "./embedded-site.js";
 import { finalOwnership, listPorts } from "./final-ownership.js";
-import { FlowGenerator, type FlowStatistics } from "./flow-generator.js";
+import { FlowGenerator } from "./flow-generator.js";
 import { GrantWorkload } from "./grant-workload.js";
 import { hostDies } from "./host-death.js";
 import { clockText } from "./live-view.js";
@@ -211,13 +212,8 @@ export class Demo {
       const text = `inbound ${inbound.answeredOnce} of ${flows}, outbound ${outbound.answeredOnce} of ${flows} answered`;
       return count === 0 ? null : { text, count };
     });
-    const spread = (statistics: FlowStatistics): string =>
-      [...statistics.spread]
-        .sort()
-        .map(([name, answers]) => `${name} ${answers}`)
-        .join(", ");
-    this.#say(`answers of each DIP: ${spread(this.#inbound.statistics())}`);
-    this.#say(`answers to each VIP: ${spread(this.#outbound.statistics())}`);
+    this.#say(`answers of each DIP: ${sortedText(this.#inbound.statistics().spread)}`);
+    this.#say(`answers to each VIP: ${sortedText(this.#outbound.statistics().spread)}`);
   }
 
   async #sendBulk(): Promise<void> {
@@ -380,9 +376,7 @@ export class Demo {
 
   #refusals(): string {
     const { refusals } = this.#grants;
-    return refusals.size === 0
-      ? "requests are unanswered"
-      : [...refusals].map(([code, times]) => `${code} ${times}`).join(", ");
+    return refusals.size === 0 ? "requests are unanswered" : countsText(refusals);
   }
 
   async #judge(storyFailure: string | null): Promise<DemoResult> {
@@ -403,7 +397,7 @@ export class Demo {
     if (doubled.length > 0) failures.push(`${doubled.length} ranges doubly owned, the first: ${doubled[0] ?? ""}`);
     if (badPackets > 0)
       failures.push(
-        `${badPackets} packets reached an endpoint damaged or at the wrong address: ${describe(counters.badPackets)}`,
+        `${badPackets} packets reached an endpoint damaged or at the wrong address: ${sortedText(counters.badPackets)}`,
       );
     if (broken.length > 0 && storyFailure === null) failures.push(`${broken.length} flows broken`);
 
@@ -419,8 +413,8 @@ export class Demo {
       `${inbound.completedIpv6} / ${outbound.completedIpv6} of ${inbound.openedIpv6} / ${outbound.openedIpv6}`,
     );
     row("flows broken", String(inbound.brokenCount + outbound.brokenCount));
-    for (const [step, count] of countBy(broken, (flow) => `${flow.step}: ${flow.because}`))
-      row(`    ${step}`, String(count));
+    for (const [step, flows] of groupBy(broken, (flow) => `${flow.step}: ${flow.because}`))
+      row(`    ${step}`, String(flows.length));
     row("requests answered", `${inbound.answers + outbound.answers} of ${inbound.requests + outbound.requests}`);
     row("UDP datagrams answered", `${this.#udp.answered} of ${this.#udp.asked}`);
     row("grants given to the third-party client", String(ledger.grants));
@@ -437,7 +431,7 @@ export class Demo {
       if (inboundMs + outboundMs > 0) row(`longest stall: ${step}`, `${ms(inboundMs)} in, ${ms(outboundMs)} out`);
     }
     row("packets that reached an endpoint damaged", String(badPackets));
-    row("packets dropped by the router", describe(site.fabric.router.drops));
+    row("packets dropped by the router", sortedText(site.fabric.router.drops));
     for (const [name, value] of this.#bulk.rows()) row(name, value);
     for (const [name, { counts, drops }] of dataPaths) {
       row(`data path of ${name}`, countsText(counts));
@@ -486,16 +480,4 @@ const ms = (value: number): string => (Number.isNaN(value) ? "not measured" : `$
 /** Rounded number; null in JSON when it was not measured. */
 const rounded = (value: number): number | null => (Number.isNaN(value) ? null : Math.round(value));
 
-const describe = (counts: ReadonlyMap<string, number>): string =>
-  counts.size === 0
-    ? "none"
-    : [...counts]
-        .sort()
-        .map(([reason, count]) => `${reason} ${count}`)
-        .join(", ");
-
-function countBy<T>(items: readonly T[], key: (item: T) => string): ReadonlyMap<string, number> {
-  const counts = new Map<string, number>();
-  for (const item of items) counts.set(key(item), (counts.get(key(item)) ?? 0) + 1);
-  return counts;
-}
+const sortedText = (counts: ReadonlyMap<string, number>): string => countsText(new Map([...counts].sort()));

@@ -190,12 +190,11 @@ function trafficLines(view: ViewModel, { title, bad }: Palette): readonly string
     const stall = `${count(Math.round(flows.longestStallMs))} ms`.padStart(15);
     return `  ${name.padEnd(10)}${numbers.join("")}${flows.brokenCount > 0 ? bad(broken) : broken}${stall}`;
   };
-  const dropped = [...view.routerDrops].map(([reason, drops]) => `${reason} ${drops}`).join(", ");
   return [
     title("  TRAFFIC        open   opened  answers   broken  longest stall"),
     row("inbound", view.inbound),
     row("outbound", view.outbound),
-    `  wrong checksums ${view.badPackets}, repeated segments ${count(view.retransmissions)}, dropped by the router: ${dropped || "none"}`,
+    `  wrong checksums ${view.badPackets}, repeated segments ${count(view.retransmissions)}, dropped by the router: ${countsText(view.routerDrops)}`,
   ];
 }
 

@@ -26,8 +26,6 @@ type Place = ananta.v1.CapturePlace;
 const FOR = "5m";
 const RING = "24h";
 const BYTES = { min: 64, max: 65_535 };
-/** Maximum number of unresponsive MUXes and hosts that a warning lists. */
-const SILENT_NAMED = 5;
 
 export function captureCommand(context: Context): Command {
   const capture = new Command("capture").description("capture packets on MUXes and hosts, for tshark and Wireshark");
@@ -165,9 +163,7 @@ async function readPlaces(client: Client): Promise<readonly Place[]> {
 function noteSilent(context: Context, places: readonly Place[], result = "their packets are missing"): ExitCode {
   const silent = places.filter(({ answered }) => !answered).map(nameOf);
   if (silent.length === 0) return EXIT.ok;
-  const some = silent.slice(0, SILENT_NAMED).join(", ");
-  const more = silent.length > SILENT_NAMED ? ` and ${silent.length - SILENT_NAMED} more` : "";
-  context.notify(`no answer from ${some}${more}: if they take part, ${result}`);
+  context.notify(`no answer from ${listed(silent)}: if they take part, ${result}`);
   return EXIT.unhealthy;
 }
 

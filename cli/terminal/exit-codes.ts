@@ -3,6 +3,7 @@
  * use it; a read without an answer counts as unreachable.
  */
 import type { AnantaError } from "../../lib/core/errors.js";
+import { isTransient } from "../../lib/core/retry.js";
 
 export const EXIT = {
   ok: 0,
@@ -45,15 +46,5 @@ export class ReportedError extends Error {
 
 export function exitCodeOf(error: AnantaError, isChange: boolean): ExitCode {
   if (isChange && error.outcomeUnknown) return EXIT.outcomeUnknown;
-  switch (error.code) {
-    case "UNAVAILABLE":
-    case "NOT_LEADER":
-    case "BEHIND":
-    case "CANCELLED":
-    case "DEADLINE_EXCEEDED":
-    case "LEADERSHIP_LOST":
-      return EXIT.unreachable;
-    default:
-      return EXIT.refused;
-  }
+  return isTransient(error.code) ? EXIT.unreachable : EXIT.refused;
 }

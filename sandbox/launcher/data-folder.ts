@@ -12,18 +12,7 @@
  * Invariant: `formed` is written only after the cluster has answered a write, and only before that are replicas told to
  * format an empty folder. A replica that comes back with an empty folder later has lost its state and must not vote.
  */
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  mkdirSync,
-  openSync,
-  readFileSync,
-  renameSync,
-  unlinkSync,
-  writeFileSync,
-  writeSync,
-} from "node:fs";
+import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { messageOf, orNull } from "../../lib/core/errors.js";
 import { isPresent } from "../../lib/runtime/node/file-errors.js";
@@ -76,9 +65,7 @@ export class DataFolder {
     const own = JSON.stringify({ pid: process.pid, started: startTimeOf(process.pid) });
     for (let tries = 0; tries < 3; tries++) {
       try {
-        const file = openSync(this.#lockPath, "wx");
-        writeSync(file, own);
-        closeSync(file);
+        writeFileSync(this.#lockPath, own, { flag: "wx" });
         this.#locked = true;
         return;
       } catch (caught) {
@@ -94,13 +81,13 @@ export class DataFolder {
           `the data folder ${this.path} is in use by process ${pid}: stop that one, or choose another with --data`,
         );
       }
-      unlinkIfThere(this.#lockPath); // left behind by a process that was killed
+      rmSync(this.#lockPath, { force: true }); // left behind by a process that was killed
     }
     throw new LauncherError(`the lock ${this.#lockPath} keeps coming back: remove it if nothing uses the folder`);
   }
 
   unlock(): void {
-    if (this.#locked) unlinkIfThere(this.#lockPath);
+    if (this.#locked) rmSync(this.#lockPath, { force: true });
     this.#locked = false;
   }
 
@@ -162,17 +149,6 @@ function isAlive(pid: number): boolean {
 
 function writeDurably(path: string, text: string): void {
   const partial = `${path}.new`;
-  const file = openSync(partial, "w");
-  writeFileSync(file, `${text}\n`);
-  fsyncSync(file);
-  closeSync(file);
+  writeFileSync(partial, `${text}\n`, { flush: true });
   renameSync(partial, path);
-}
-
-function unlinkIfThere(path: string): void {
-  try {
-    unlinkSync(path);
-  } catch (caught) {
-    if ((caught as NodeJS.ErrnoException).code !== "ENOENT") throw caught;
-  }
 }

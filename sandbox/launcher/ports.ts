@@ -3,6 +3,7 @@
  */
 import { createSocket } from "node:dgram";
 import { createServer } from "node:net";
+import { parseHostPort } from "../../lib/runtime/node/address.js";
 
 export interface PortUse {
   readonly transport: "tcp" | "udp";
@@ -20,16 +21,11 @@ export async function firstPortInUse(
   return at < 0 ? null : { port: ports[at]!, code: codes[at]! }; // at is an index of both
 }
 
-function split(address: string): { readonly host: string; readonly port: number } {
-  const colon = address.lastIndexOf(":");
-  return { host: address.slice(0, colon), port: Number(address.slice(colon + 1)) };
-}
-
 function probeTcp({ address }: PortUse): Promise<string | null> {
   return new Promise((resolve) => {
     const server = createServer();
     server.once("error", (error: NodeJS.ErrnoException) => resolve(error.code ?? "ERROR"));
-    server.listen({ ...split(address), exclusive: true }, () => {
+    server.listen({ ...parseHostPort(address), exclusive: true }, () => {
       server.close(() => resolve(null));
     });
   });
@@ -38,7 +34,7 @@ function probeTcp({ address }: PortUse): Promise<string | null> {
 function probeUdp({ address }: PortUse): Promise<string | null> {
   return new Promise((resolve) => {
     const socket = createSocket("udp4");
-    const { host, port } = split(address);
+    const { host, port } = parseHostPort(address);
     socket.once("error", (error: NodeJS.ErrnoException) => {
       socket.close();
       resolve(error.code ?? "ERROR");

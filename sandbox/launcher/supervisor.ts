@@ -12,6 +12,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, existsSync, fstatSync, openSync, readSync } from "node:fs";
 import { relative } from "node:path";
+import { shellWord } from "../../lib/core/quoting.js";
 import { giveWay } from "./priority.js";
 
 export interface ChildSpec {
@@ -134,8 +135,7 @@ export class Supervisor {
     const { program, configFile } = this.#child(name).spec;
     const quoted = [program, "--config", configFile].map((part) => {
       const short = relative(process.cwd(), part);
-      const shown = part.startsWith("/") && short.length < part.length ? short : part;
-      return /^[\w@%+=:,./-]+$/.test(shown) ? shown : `'${shown.replaceAll("'", String.raw`'\''`)}'`;
+      return shellWord(part.startsWith("/") && short.length < part.length ? short : part);
     });
     return `node ${quoted.join(" ")}`;
   }
