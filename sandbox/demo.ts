@@ -15,8 +15,9 @@ import { BulkCheck } from "./bulk-check.js";
 import { countsText } from "./data-path.js";
 import type { ApiObject, OwnedPorts, ReplicaView } from "./control/manager-api.js";
 import type { EmbeddedSite } from "./embedded-site.js";
+import type { Fabric } from "./fabric.js";
 import { finalOwnership, listPorts } from "./final-ownership.js";
-import { FlowGenerator } from "./flow-generator.js";
+import { FlowGenerator, type FlowPlan } from "./flow-generator.js";
 import { GrantWorkload } from "./grant-workload.js";
 import { hostDies } from "./host-death.js";
 import { clockText } from "./live-view.js";
@@ -63,6 +64,22 @@ const REQUEST_INTERVAL_MIN_MS = 2_000;
 const GRANTS_WATCH_MS = 2_000;
 const KILL_WATCH_MS = 4_000;
 
+type FlowEnds = Pick<FlowPlan, "direction" | "sources" | "destinations">;
+
+/** Flows from all clients to the example's VIPs. */
+export const inboundEnds = ({ clients, clientsIpv6 }: Fabric): FlowEnds => ({
+  direction: "inbound",
+  sources: [...clients, ...clientsIpv6],
+  destinations: DEMO_VIPS.map((address) => ({ address, port: HTTP })),
+});
+
+/** Flows from all backends to the servers outside. */
+export const outboundEnds = ({ backends, servers, serversIpv6 }: Fabric): FlowEnds => ({
+  direction: "outbound",
+  sources: backends,
+  destinations: [...servers, ...serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
+});
+
 export class Demo {
   readonly #site: EmbeddedSite;
   readonly #options: DemoOptions;
@@ -96,24 +113,8 @@ export class Demo {
       requestIntervalMs: this.#requestIntervalMs,
       lifetimeMs: null,
     };
-    this.#inbound = new FlowGenerator(
-      {
-        ...common,
-        direction: "inbound",
-        sources: clients,
-        destinations: DEMO_VIPS.map((address) => ({ address, port: HTTP })),
-      },
-      env.random.fork(),
-    );
-    this.#outbound = new FlowGenerator(
-      {
-        ...common,
-        direction: "outbound",
-        sources: fabric.backends,
-        destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
-      },
-      env.random.fork(),
-    );
+    this.#inbound = new FlowGenerator({ ...inboundEnds(fabric), ...common }, env.random.fork());
+    this.#outbound = new FlowGenerator({ ...outboundEnds(fabric), ...common }, env.random.fork());
     this.#udp = new UdpProber({
       sources: clients,
       destinations: DEMO_VIPS.map((address) => ({ address, port: DNS })),

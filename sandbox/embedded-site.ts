@@ -19,7 +19,15 @@ import { createSiteCertificates } from "./launcher/site-certificates.js";
 import { Supervisor, type ChildEvent } from "./launcher/supervisor.js";
 import { routerEventText } from "./live-view.js";
 import type { EcmpMode } from "./router-model.js";
-import { childPlans, type LocatorFamily, planSite, portsOf, type SitePlan, type SiteSettings } from "./site.js";
+import {
+  type ChildPlan,
+  childPlans,
+  type LocatorFamily,
+  planSite,
+  portsOf,
+  type SitePlan,
+  type SiteSettings,
+} from "./site.js";
 import { connectedHosts, leaderOf, muxesOf, SiteWatch, type SiteStatus } from "./site-status.js";
 import { type Missing, Waiter } from "./waiter.js";
 import { WorkingTime } from "./working-time.js";
@@ -191,21 +199,14 @@ export class EmbeddedSite {
     this.fabric.stop();
   }
 
-  #writeConfigs(): readonly {
-    name: string;
-    role: "manager" | "mux" | "agent";
-    program: string;
-    configFile: string;
-  }[] {
+  #writeConfigs(): readonly (ChildPlan & { readonly configFile: string })[] {
     const { clusterId, formed } = this.#site;
     const dataFolder = this.folder.path;
     // Mode "both" lets commands without certificates reach the site, too.
     const tls = { mode: "both", folder: join(dataFolder, CERTIFICATES) } as const;
     const settings = { clusterId, dataFolder, bootstrap: !formed, tls, ...this.#chosen };
     return this.#childPlans(this.plan, settings).map((child) => ({
-      name: child.name,
-      role: child.role,
-      program: child.program,
+      ...child,
       configFile: this.folder.writeConfig(child.name, child.config),
     }));
   }

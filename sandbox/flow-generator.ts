@@ -106,15 +106,17 @@ export class FlowGenerator {
   readonly #random: Random;
   readonly #flows = new Set<Flow>();
   readonly #broken: BrokenFlow[] = [];
-  #brokenCount = 0;
   readonly #spread = new Map<string, number>();
-  #opened = 0;
-  #answeredOnce = 0;
-  #completed = 0;
-  #openedIpv6 = 0;
-  #completedIpv6 = 0;
-  #requests = 0;
-  #answers = 0;
+  readonly #counts = {
+    opened: 0,
+    answeredOnce: 0,
+    completed: 0,
+    openedIpv6: 0,
+    completedIpv6: 0,
+    requests: 0,
+    answers: 0,
+    brokenCount: 0,
+  };
   #longestStallMs = 0;
   #budget = 0;
   #lastTickMs: number | null = null;
@@ -138,8 +140,13 @@ export class FlowGenerator {
     this.#budget += (Math.min(elapsedMs, 200) * this.#plan.opensPerSecond) / 1_000;
     const opensMax = this.#plan.opensMax ?? Number.POSITIVE_INFINITY;
     const openingMax = this.#plan.openingMax ?? OPENING_MAX;
-    while (this.#budget >= 1 && !this.#finishing && this.#flows.size < this.#plan.flows && this.#opened < opensMax) {
-      if (this.#opened - this.#answeredOnce - this.#brokenCount >= openingMax) break;
+    while (
+      this.#budget >= 1 &&
+      !this.#finishing &&
+      this.#flows.size < this.#plan.flows &&
+      this.#counts.opened < opensMax
+    ) {
+      if (this.#counts.opened - this.#counts.answeredOnce - this.#counts.brokenCount >= openingMax) break;
       this.#budget--;
       this.#open();
     }
@@ -164,20 +171,7 @@ export class FlowGenerator {
     for (const flow of this.#flows) {
       if (flow.waitingSinceMs !== null) longestStallMs = Math.max(longestStallMs, this.#nowMs - flow.waitingSinceMs);
     }
-    return {
-      opened: this.#opened,
-      answeredOnce: this.#answeredOnce,
-      open: this.#flows.size,
-      completed: this.#completed,
-      openedIpv6: this.#openedIpv6,
-      completedIpv6: this.#completedIpv6,
-      requests: this.#requests,
-      answers: this.#answers,
-      brokenCount: this.#brokenCount,
-      broken: this.#broken,
-      longestStallMs,
-      spread: this.#spread,
-    };
+    return { ...this.#counts, open: this.#flows.size, broken: this.#broken, longestStallMs, spread: this.#spread };
   }
 
   /** Returns the number of open flows without an answer after `sinceMs`. */
@@ -201,13 +195,13 @@ export class FlowGenerator {
   }
 
   #open(): void {
-    const id = ++this.#opened;
+    const id = ++this.#counts.opened;
     const source = this.#plan.sources[id % this.#plan.sources.length]!; // in range by the modulus
     const isIpv6 = familyOf(source.address) === "ipv6";
     const destinations = this.#plan.destinations.filter(({ address }) => (familyOf(address) === "ipv6") === isIpv6);
     const destination = destinations[id % destinations.length];
     assert(destination !== undefined, `there is a destination for ${source.address}`);
-    if (isIpv6) this.#openedIpv6++;
+    if (isIpv6) this.#counts.openedIpv6++;
     const flow: Flow = {
       id,
       isIpv6,
@@ -257,7 +251,7 @@ export class FlowGenerator {
     flow.sequence++;
     flow.waitingSinceMs = this.#nowMs;
     flow.nextRequestMs = Number.POSITIVE_INFINITY;
-    this.#requests++;
+    this.#counts.requests++;
     flow.handle.send(line(`${this.#plan.direction}-${flow.id} ${flow.sequence}`));
   }
 
@@ -281,9 +275,9 @@ export class FlowGenerator {
   }
 
   #count(flow: Flow, by: string, saw: string): void {
-    this.#answers++;
+    this.#counts.answers++;
     flow.answeredMs = this.#nowMs;
-    if (flow.sequence === 1) this.#answeredOnce++;
+    if (flow.sequence === 1) this.#counts.answeredOnce++;
     const key = this.#plan.direction === "inbound" ? by : saw.slice(0, saw.lastIndexOf(":"));
     this.#spread.set(key, (this.#spread.get(key) ?? 0) + 1);
     this.#longestStallMs = Math.max(this.#longestStallMs, this.#nowMs - (flow.waitingSinceMs ?? this.#nowMs));
@@ -300,8 +294,8 @@ export class FlowGenerator {
   #end(flow: Flow): void {
     if (!this.#flows.delete(flow)) return;
     if (flow.by === null) return;
-    this.#completed++;
-    if (flow.isIpv6) this.#completedIpv6++;
+    this.#counts.completed++;
+    if (flow.isIpv6) this.#counts.completedIpv6++;
   }
 
   #breakOff(flow: Flow, because: BrokenBecause): void {
@@ -313,7 +307,7 @@ export class FlowGenerator {
       tuple === undefined
         ? `${this.#plan.direction}-${flow.id}`
         : `tcp ${endpointText(tuple.source, tuple.sourcePort)} ${endpointText(tuple.destination, tuple.destinationPort)}`;
-    this.#brokenCount++;
+    this.#counts.brokenCount++;
     if (this.#broken.length < BROKEN_KEPT) {
       this.#broken.push({
         flow: name,

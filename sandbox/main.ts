@@ -13,12 +13,12 @@ import { createNodeEnv } from "../lib/runtime/node/env.js";
 import type { Env } from "../lib/runtime/env.js";
 import { mapStacksOnDemand, stackOf } from "../lib/runtime/stacks.js";
 import { parseArguments, type Arguments } from "./arguments.js";
-import { Demo } from "./demo.js";
+import { Demo, inboundEnds, outboundEnds } from "./demo.js";
 import { EmbeddedSite } from "./embedded-site.js";
 import { FlowGenerator } from "./flow-generator.js";
 import { DataFolder, LauncherError } from "./launcher/data-folder.js";
 import { clockText, LiveView, type SiteEvent, type ViewModel } from "./live-view.js";
-import { DEMO_VIP, exampleObjects, IPV6_VIP, PORT_BASE_DEFAULT, SERVER_PORT } from "./site.js";
+import { DEMO_VIP, exampleObjects, IPV6_VIP, PORT_BASE_DEFAULT } from "./site.js";
 import { UdpProber } from "./udp-prober.js";
 
 const EVENTS_KEPT = 50;
@@ -29,7 +29,6 @@ const STATUS_INTERVAL_MS = 400;
  * would expire before a hung leader is replaced.
  */
 const ELECTION_TIMEOUT_MS = 600;
-const HTTP = 80 as Port;
 const DNS = 53 as Port;
 
 type Signal = "SIGINT" | "SIGTERM" | "SIGHUP";
@@ -99,30 +98,13 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
   if (endpoints.length > 0) onEvent(`commands reach this site with ANANTA_ENDPOINTS=${endpoints.join(",")}`);
   const nameServer = site.plan.managers[0]?.dns.split(":") ?? [];
   if (dnsZone !== null) onEvent(`VIPs have names: dig @${nameServer.join(" -p ")} demo.${dnsZone}`);
+  const common = { opensMax: null, requestIntervalMs: 1_000, lifetimeMs: 30_000 };
   const inbound = new FlowGenerator(
-    {
-      direction: "inbound",
-      flows: 40,
-      opensMax: null,
-      opensPerSecond: 5,
-      requestIntervalMs: 1_000,
-      lifetimeMs: 30_000,
-      sources: [...fabric.clients, ...fabric.clientsIpv6],
-      destinations: [DEMO_VIP, IPV6_VIP].map((address) => ({ address, port: HTTP })),
-    },
+    { ...inboundEnds(fabric), ...common, flows: 40, opensPerSecond: 5 },
     env.random.fork(),
   );
   const outbound = new FlowGenerator(
-    {
-      direction: "outbound",
-      flows: 20,
-      opensMax: null,
-      opensPerSecond: 3,
-      requestIntervalMs: 1_000,
-      lifetimeMs: 30_000,
-      sources: fabric.backends,
-      destinations: [...fabric.servers, ...fabric.serversIpv6].map(({ address }) => ({ address, port: SERVER_PORT })),
-    },
+    { ...outboundEnds(fabric), ...common, flows: 20, opensPerSecond: 3 },
     env.random.fork(),
   );
   const model = (): ViewModel => {

@@ -18,8 +18,7 @@ export function doublyOwned(blocks: readonly OwnedPorts[]): readonly string[] {
   const owners = new Map<string, string>();
   const doubled = new Set<string>();
   for (const block of blocks) {
-    for (const range of rangesOf(block)) {
-      const key = rangeKey(block, range);
+    for (const key of keysOf([block])) {
       if (owners.has(key)) doubled.add(`${key}: ${owners.get(key) ?? ""} and ${block.dip}`);
       owners.set(key, block.dip);
     }
@@ -37,8 +36,7 @@ export function changedOwners(before: readonly OwnedPorts[], after: readonly Own
   const changed: string[] = [];
   for (const block of before) {
     if (block.state !== "owned") continue;
-    for (const range of rangesOf(block)) {
-      const key = rangeKey(block, range);
+    for (const key of keysOf([block])) {
       const found = now.get(key);
       if (found?.dip !== block.dip) changed.push(`${key}: ${block.dip} before, ${found?.dip ?? "nobody"} after`);
     }
@@ -60,9 +58,12 @@ export function portsWithoutOwner(
     const range = rangeOfPort(Number(port));
     const found = now.get(rangeKey({ vip, protocol: "tcp", range, count: 1 }, range));
     if (found?.state === "owned" && found.dip === dip) return [];
-    return [`${endpoint}: used by ${dip}, ${found === undefined ? "nobody's" : `${found.state} by ${found.dip}`}`];
+    return [`${endpoint}: used by ${dip}, ${ownerText(found)}`];
   });
 }
+
+const ownerText = (found: OwnedPorts | undefined): string =>
+  found === undefined ? "nobody's" : `${found.state} by ${found.dip}`;
 
 function index(blocks: readonly OwnedPorts[]): ReadonlyMap<string, OwnedPorts> {
   const owners = new Map<string, OwnedPorts>();
@@ -87,20 +88,17 @@ export class GrantLedger {
 
   granted(dip: string, blocks: readonly PortBlock[], nowMs: number): void {
     this.grants++;
-    for (const block of blocks) {
-      for (const range of rangesOf(block)) {
-        const key = rangeKey(block, range);
-        const holder = this.#held.get(key);
-        const rest = this.#rests.get(key);
-        if (holder !== undefined) this.conflicts.push(`${key}: granted to ${dip}, held by ${holder}`);
-        if (rest !== undefined && rest.dip !== dip && nowMs - rest.sinceMs < this.#quarantineMs) {
-          this.conflicts.push(
-            `${key}: granted to ${dip} ${Math.round(nowMs - rest.sinceMs)} ms after ${rest.dip} released it`,
-          );
-        }
-        this.#rests.delete(key);
-        this.#held.set(key, dip);
+    for (const key of keysOf(blocks)) {
+      const holder = this.#held.get(key);
+      const rest = this.#rests.get(key);
+      if (holder !== undefined) this.conflicts.push(`${key}: granted to ${dip}, held by ${holder}`);
+      if (rest !== undefined && rest.dip !== dip && nowMs - rest.sinceMs < this.#quarantineMs) {
+        this.conflicts.push(
+          `${key}: granted to ${dip} ${Math.round(nowMs - rest.sinceMs)} ms after ${rest.dip} released it`,
+        );
       }
+      this.#rests.delete(key);
+      this.#held.set(key, dip);
     }
   }
 
@@ -121,11 +119,8 @@ export class GrantLedger {
     const lost: string[] = [];
     for (const [key, dip] of this.#held) {
       const found = now.get(key);
-      if (found?.state !== "owned" || found.dip !== dip) {
-        lost.push(
-          `${key}: granted to ${dip}, now ${found === undefined ? "nobody's" : `${found.state} by ${found.dip}`}`,
-        );
-      }
+      if (found?.state !== "owned" || found.dip !== dip)
+        lost.push(`${key}: granted to ${dip}, now ${ownerText(found)}`);
     }
     return lost;
   }

@@ -54,7 +54,6 @@ export interface MuxView {
   readonly index: number;
   readonly packets: number;
   readonly flows: number;
-  readonly vipsAnnounced: number;
   readonly drops: ReadonlyMap<string, number>;
 }
 
@@ -204,12 +203,7 @@ export class ManagerApi {
     },
     limits: CallLimits & { readonly first: number },
   ): Promise<void> {
-    const blocks = returned.blocks.map(({ vip, protocol, range, count }) => ({
-      vip,
-      protocol: wireProtocol(protocol),
-      range,
-      count,
-    }));
+    const blocks = returned.blocks.map((block) => ({ ...block, protocol: wireProtocol(block.protocol) }));
     await this.#change(session, snat.release, { ...returned, tenant: "default", blocks }, limits);
   }
 
@@ -274,15 +268,10 @@ function replicaView(status: ReplicaStatus): ReplicaView {
     digest,
     notVoting,
     muxes: status.muxes.map(({ name, state, index, counters }) => {
-      const { packets, flows, vipsAnnounced, drops } = counters ?? new ananta.v1.MuxCounters();
-      return { name, state, index, packets, flows, vipsAnnounced, drops: new Map(Object.entries(drops)) };
+      const { packets, flows, drops } = counters ?? new ananta.v1.MuxCounters();
+      return { name, state, index, packets, flows, drops: new Map(Object.entries(drops)) };
     }),
-    hosts: status.hosts.map((host) => ({
-      name: host.name,
-      dips: host.dips,
-      connectedHere: host.connectedHere,
-      silent: host.silent,
-    })),
+    hosts: status.hosts.map(({ name, dips, connectedHere, silent }) => ({ name, dips, connectedHere, silent })),
   };
 }
 

@@ -23,7 +23,6 @@ const replica = (nodeId: number, role: string): ReplicaView => ({
       index: 118,
       packets: 12_345,
       flows: 40,
-      vipsAnnounced: 1,
       drops: new Map([["no_vip", 2]]),
     },
   ],
