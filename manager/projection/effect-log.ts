@@ -5,6 +5,7 @@
  */
 import { assert } from "../../lib/core/assert.js";
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
+import { Fifo } from "../../lib/core/fifo.js";
 import type { HostChange } from "../../lib/dataplane/host-items.js";
 import type { MuxChange } from "../../lib/dataplane/mux-items.js";
 import type { AppliedBatch } from "../state/commands/results.js";
@@ -25,11 +26,8 @@ const ENTRIES_MAX = 16_384;
 /** Maximum number of changes kept over all entries, about 100 MB. One entry, such as a large VIP, may have 100,000. */
 const CHANGES_MAX = 500_000;
 
-const EVICTED: Effects = { index: 0 as LogIndex, muxChanges: NO_CHANGES, hostChanges: new Map() };
-
 export class EffectLog {
-  #entries: Effects[] = [];
-  #head = 0;
+  #entries = new Fifo<Effects>();
   #changes = 0;
   /** Index after which the effects of all entries are kept. */
   #after: LogIndex;
@@ -40,33 +38,26 @@ export class EffectLog {
 
   /** Forgets everything, because a restore has replaced the state. */
   reset(after: LogIndex): void {
-    this.#entries = [];
-    this.#head = 0;
+    this.#entries = new Fifo();
     this.#changes = 0;
     this.#after = after;
   }
 
   append(batch: AppliedBatch): void {
-    const last = this.#entries.at(-1);
+    const last = this.#entries.at(this.#entries.length - 1);
     assert(batch.index > Math.max(last?.index ?? 0, this.#after), "effects are appended in log order");
     if (batch.muxChanges.length === 0 && batch.hostChanges.size === 0) return;
     const { index, muxChanges, hostChanges } = batch;
     this.#entries.push({ index, muxChanges, hostChanges });
     this.#changes += changesOf(batch);
-    while (this.#entries.length - this.#head > ENTRIES_MAX || this.#changes > CHANGES_MAX) this.#evictOldest();
-    if (this.#head > ENTRIES_MAX) {
-      this.#entries = this.#entries.slice(this.#head);
-      this.#head = 0;
-    }
+    while (this.#entries.length > ENTRIES_MAX || this.#changes > CHANGES_MAX) this.#evictOldest();
   }
 
   #evictOldest(): void {
-    const oldest = this.#entries[this.#head];
+    const oldest = this.#entries.shift();
     assert(oldest !== undefined, "what is counted is kept");
     this.#after = oldest.index;
     this.#changes -= changesOf(oldest);
-    this.#entries[this.#head] = EVICTED; // frees the memory now
-    this.#head++;
   }
 
   /** True when all effects after `index` are here. */
@@ -112,7 +103,7 @@ export class EffectLog {
   *#between(after: LogIndex, upTo: LogIndex): Iterable<Effects> {
     assert(this.covers(after), "deltas are asked for only where they are kept");
     for (let position = this.#firstAfter(after); position < this.#entries.length; position++) {
-      const batch = this.#entries[position];
+      const batch = this.#entries.at(position);
       if (batch === undefined || batch.index > upTo) return;
       yield batch;
     }
@@ -120,11 +111,11 @@ export class EffectLog {
 
   /** Binary search: position of the first entry beyond `index`. */
   #firstAfter(index: LogIndex): number {
-    let low = this.#head;
+    let low = 0;
     let high = this.#entries.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if ((this.#entries[middle]?.index ?? 0) <= index) low = middle + 1;
+      if ((this.#entries.at(middle)?.index ?? 0) <= index) low = middle + 1;
       else high = middle;
     }
     return low;

@@ -6,6 +6,7 @@
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { LogIndex, Term } from "../../lib/core/brands.js";
+import { Fifo } from "../../lib/core/fifo.js";
 import type { Entry } from "./core/types.js";
 
 interface Waiting {
@@ -19,11 +20,10 @@ interface Waiting {
 export class PendingProposals {
   /** Number of proposals since the start whose outcome is unknown here. */
   lostCount = 0;
-  #waiting: Waiting[] = [];
-  #head = 0;
+  readonly #waiting = new Fifo<Waiting>();
 
   get waitingCount(): number {
-    return this.#waiting.length - this.#head;
+    return this.#waiting.length;
   }
 
   /** Adds a caller. `index` increases from call to call within a term. */
@@ -41,28 +41,19 @@ export class PendingProposals {
   /** Resolves the callers of entries that have just been applied. */
   applied(entries: readonly Entry[]): void {
     const last = entries[entries.length - 1];
-    if (last === undefined || this.#head === this.#waiting.length) return;
+    if (last === undefined) return;
     const first = entries[0]!; // `entries` is not empty
-    while (this.#head < this.#waiting.length) {
-      const waiting = this.#waiting[this.#head]!; // head < length
-      if (waiting.index > last.index) break;
-      this.#head++;
+    while ((this.#waiting.at(0)?.index ?? Infinity) <= last.index) {
+      const waiting = this.#waiting.shift()!; // see the condition
       const entry = entries[waiting.index - first.index];
       if (entry?.term === waiting.term) waiting.resolve(); // (W1)
       else this.#lose(waiting, "another entry took its place");
-    }
-    if (this.#head === this.#waiting.length || this.#head > 4_096) {
-      this.#waiting = this.#waiting.slice(this.#head);
-      this.#head = 0;
     }
   }
 
   /** Rejects all callers, because this node stops or no longer leads in their term and cannot learn the outcome. */
   abandon(reason: string): void {
-    const left = this.#waiting.slice(this.#head);
-    this.#waiting = [];
-    this.#head = 0;
-    for (const waiting of left) this.#lose(waiting, reason); // (W2)
+    while (this.#waiting.length > 0) this.#lose(this.#waiting.shift()!, reason); // (W2)
   }
 
   #lose(waiting: Waiting, reason: string): void {

@@ -4,19 +4,17 @@
  * operations are O(1), or O(keys) in a full queue.
  */
 import { assert } from "../../lib/core/assert.js";
+import { Fifo } from "../../lib/core/fifo.js";
 
 interface Lane<T> {
   readonly key: string;
-  readonly items: T[];
-  /** Index of the next item. Items before it are removed. */
-  head: number;
+  readonly items: Fifo<T>;
 }
 
 export class FairQueue<T> {
   readonly #lengthMax: number;
   readonly #lanes = new Map<string, Lane<T>>();
-  #waitingLanes: Lane<T>[] = [];
-  #firstLane = 0;
+  readonly #waitingLanes = new Fifo<Lane<T>>();
   #length = 0;
   /** Lanes (per-key queues) of paused keys; null while the lane is still in the round robin. */
   readonly #paused = new Map<string, Lane<T> | null>();
@@ -48,11 +46,10 @@ export class FairQueue<T> {
     }
     const longest = this.#longest();
     const waiting = this.#lanes.get(key);
-    if (longest === null || lengthOf(longest) <= (waiting === undefined ? 0 : lengthOf(waiting)) + 1) {
+    if (longest === null || longest.items.length <= (waiting?.items.length ?? 0) + 1) {
       if (!this.#dropOldest || waiting === undefined) return item;
-      const oldest = replaceOldest(waiting, item);
-      this.#compact(waiting);
-      return oldest;
+      waiting.items.push(item);
+      return waiting.items.shift()!; // the lane has items
     }
     const evicted = longest.items.pop(); // at least one item is left, so the lane keeps its place in the rotation
     assert(evicted !== undefined, "the longest lane has items");
@@ -63,8 +60,7 @@ export class FairQueue<T> {
 
   /** Number of waiting items of this key. */
   lengthOf(key: string): number {
-    const lane = this.#lanes.get(key);
-    return lane === undefined ? 0 : lengthOf(lane);
+    return this.#lanes.get(key)?.items.length ?? 0;
   }
 
   /**
@@ -73,29 +69,26 @@ export class FairQueue<T> {
    */
   removeOldest(key: string, isOver: (item: T) => boolean): readonly T[] {
     const removed: T[] = [];
-    const lane = this.#lanes.get(key);
-    if (lane === undefined) return removed;
-    while (lengthOf(lane) > 1) {
-      const oldest = lane.items[lane.head]!; // the lane has items
-      if (!isOver(oldest)) break;
-      removed.push(oldest);
-      lane.head++;
+    const items = this.#lanes.get(key)?.items;
+    if (items === undefined) return removed;
+    while (items.length > 1 && isOver(items.at(0)!)) {
+      removed.push(items.shift()!); // the lane has items
       this.#length--;
     }
-    this.#compact(lane);
     return removed;
   }
 
   #longest(): Lane<T> | null {
     let longest: Lane<T> | null = null;
-    for (const lane of this.#lanes.values()) if (longest === null || lengthOf(lane) > lengthOf(longest)) longest = lane;
+    for (const lane of this.#lanes.values())
+      if (longest === null || lane.items.length > longest.items.length) longest = lane;
     return longest;
   }
 
   #append(key: string, item: T): void {
     let lane = this.#lanes.get(key);
     if (lane === undefined) {
-      lane = { key, items: [], head: 0 };
+      lane = { key, items: new Fifo() };
       this.#lanes.set(key, lane);
       this.#waitingLanes.push(lane);
     }
@@ -122,46 +115,22 @@ export class FairQueue<T> {
   /** Returns the next lane whose key is not paused, and removes paused lanes from the round robin. */
   #nextLane(): Lane<T> | undefined {
     for (;;) {
-      const lane = this.#waitingLanes[this.#firstLane];
+      const lane = this.#waitingLanes.at(0);
       if (lane === undefined || !this.#paused.has(lane.key)) return lane;
       this.#paused.set(lane.key, lane);
-      this.#firstLane++;
+      this.#waitingLanes.shift();
     }
   }
 
   poll(): T | undefined {
     const lane = this.#nextLane();
     if (lane === undefined) return undefined;
-    this.#firstLane++;
-    const item = lane.items[lane.head++];
+    this.#waitingLanes.shift();
+    const item = lane.items.shift();
     assert(item !== undefined, "a lane with a turn has an item");
-    if (lane.head < lane.items.length) this.#waitingLanes.push(lane);
+    if (lane.items.length > 0) this.#waitingLanes.push(lane);
     else this.#lanes.delete(lane.key);
-    this.#compact(lane);
     this.#length--;
     return item;
   }
-
-  /** Removes used slots once they are the larger part: amortised O(1). */
-  #compact(lane: Lane<T>): void {
-    if (lane.head > 64 && lane.head * 2 > lane.items.length) {
-      lane.items.splice(0, lane.head);
-      lane.head = 0;
-    }
-    // No minimum size here: a used slot keeps its lane's handled events, which may be large, from being freed.
-    if (this.#firstLane * 2 > this.#waitingLanes.length) {
-      this.#waitingLanes = this.#waitingLanes.slice(this.#firstLane);
-      this.#firstLane = 0;
-    }
-  }
 }
-
-function replaceOldest<T>(lane: Lane<T>, item: T): T {
-  const oldest = lane.items[lane.head];
-  assert(oldest !== undefined, "a lane that waits has items");
-  lane.items.push(item);
-  lane.head++;
-  return oldest;
-}
-
-const lengthOf = <T>(lane: Lane<T>): number => lane.items.length - lane.head;

@@ -271,8 +271,8 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   {
     name: "unknown-is-told-as-done",
     file: "manager/raft/pending-proposals.ts",
-    find: "for (const waiting of left) this.#lose(waiting, reason); // (W2)",
-    replace: "for (const waiting of left) waiting.resolve();",
+    find: "this.#lose(this.#waiting.shift()!, reason); // (W2)",
+    replace: "this.#waiting.shift()!.resolve();",
     breaks: "a proposal of a leader that was deposed may or may not be committed: its outcome is unknown",
     killers: ["test/raft/driver.test.ts", "sim"],
   },
