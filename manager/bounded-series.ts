@@ -39,12 +39,7 @@ export class BoundedSeries<Facts> {
     return [...this.#kept.values(), ...(this.#others === null ? [] : [this.#others])];
   }
 
-  /** Adds the readings, one for each label set that exists. Sets without a reading are deleted. */
-  update(readings: Iterable<Series<Facts>>, nowMs: number): void {
-    Array.from(this.updating(readings, nowMs));
-  }
-
-  /** Like `update`, but yields after every `READINGS_PER_STEP` readings. */
+  /** Adds the readings in steps, one for each label set that exists. Sets without a reading are deleted. */
   *updating(readings: Iterable<Series<Facts>>, nowMs: number): Generator<void, void> {
     let count = 0;
     const kept = new Map<string, Kept<Facts>>();

@@ -306,11 +306,7 @@ export class LiveView {
     this.#screen = output.isTTY === true ? new Screen(output) : null;
   }
 
-  start(): void {
-    this.redraw();
-  }
-
-  /** Redraws at once, as after a change of the terminal's size. */
+  /** Draws at once, as at the start or after a change of the terminal's size, and from then on regularly. */
   redraw(): void {
     this.#timer?.cancel();
     const view = this.#view();

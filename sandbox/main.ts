@@ -128,7 +128,7 @@ async function runSite(env: Env, args: Arguments, folder: DataFolder, interrupte
   view = new LiveView(env.clock, process.stdout, { colour, view: model });
   for (const event of events) view.event(event);
   process.stdout.on("resize", () => view.redraw());
-  view.start();
+  view.redraw();
   let failure: Error | null = null;
   try {
     const begun = await Promise.race([begin(site, onEvent).then(() => true), interrupted.then(() => false)]);

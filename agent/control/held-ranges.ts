@@ -12,19 +12,16 @@
  * nobody uses it.
  */
 import { crc32 } from "node:zlib";
-import type { AbstractBatchOptions } from "abstract-level";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
-import type { Disk, Log, Store } from "../../lib/runtime/env.js";
+import { type Disk, type Log, type Store, SYNCED } from "../../lib/runtime/env.js";
 import { heldBlocks, rangeName, type HeldBlock, type HeldRange } from "./held-range.js";
 
 const PREFIX = "range/";
 /** End of all keys with the prefix, since "0" follows "/". */
 const PREFIX_END = "range0";
 const CRC_BYTES = 4;
-/** Makes a write durable (fsync). abstract-level does not define `sync`, but all stores in use support it. */
-const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
 
 type Write =
   | { readonly type: "put"; readonly key: Uint8Array; readonly value: Uint8Array }

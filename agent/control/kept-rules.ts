@@ -13,12 +13,11 @@
  * (K5) The record also has the active members that MUXes chose without Managers, and the boot id of the server. Another
  *      boot id shows the next agent that nothing is known about the health of its backends.
  */
-import type { AbstractPutOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { HostDipItem, HostItem } from "../../lib/dataplane/host-items.js";
 import type { PoolTerm } from "../../lib/dataplane/member-facts.js";
 import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
-import type { Clock, Disk, Log, Store, Timer } from "../../lib/runtime/env.js";
+import { type Clock, type Disk, type Log, type Store, type Timer, SYNCED } from "../../lib/runtime/env.js";
 import { carrierOf, type DipConfig } from "../config.js";
 import type { KeptRole } from "../health/member-roles.js";
 
@@ -27,8 +26,6 @@ const WRITE_DELAY_MS = 1_000;
 /** Version of the format below. Records of other versions are not used. */
 const FORMAT_VERSION = 1;
 const KEY = new TextEncoder().encode("rules");
-/** Makes a write durable (fsync). abstract-level does not define `sync`, but all stores in use support it. */
-const SYNCED: { readonly sync: true } & AbstractPutOptions<Uint8Array, Uint8Array> = { sync: true };
 
 /** State that is stored with the rules (K5). Records of earlier builds lack these fields. */
 export interface KeptFacts {

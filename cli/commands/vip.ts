@@ -34,18 +34,7 @@ export function vipCommand(context: Context): Command {
     .description("announce the VIP again before its time")
     .argument("<vip>", "name or address of the VIP")
     .option("-t, --tenant <tenant>", "tenant of the VIP's name", DEFAULT_TENANT)
-    .action(
-      context.action(
-        async (named: string, options: { readonly tenant: string }, command: Command) => {
-          const client = context.client(command);
-          const { tenant, name } = await vipRefOf(client, { vip: named, tenant: options.tenant });
-          await client.change(operator.restoreVip, { tenant, name });
-          context.print(`vip/${name} restored\n`);
-          return EXIT.ok;
-        },
-        { isChange: true },
-      ),
-    );
+    .action(context.runsWithOptions(restore, { isChange: true }));
   return vip;
 }
 
@@ -56,6 +45,14 @@ async function withdraw(context: Context, vip: string, options: WithdrawOptions,
   await client.change(operator.withdrawVip, { tenant, name, reason: options.reason, forSeconds });
   const span = forSeconds === 0 ? "spec.overload.restoreAfterSeconds" : formatDuration(forSeconds * 1_000);
   context.print(`vip/${name} withdrawn; announced again by itself after ${span}\n`);
+  return EXIT.ok;
+}
+
+async function restore(context: Context, vip: string, options: { readonly tenant: string }, command: Command) {
+  const client = context.client(command);
+  const { tenant, name } = await vipRefOf(client, { vip, tenant: options.tenant });
+  await client.change(operator.restoreVip, { tenant, name });
+  context.print(`vip/${name} restored\n`);
   return EXIT.ok;
 }
 

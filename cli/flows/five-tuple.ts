@@ -1,5 +1,5 @@
 /** Parser of flows in text: "tcp 198.51.100.10:40000 203.0.113.10:80" or "tcp:198.51.100.10:40000->203.0.113.10:80". */
-import { parseIpAddress } from "../../lib/core/address.js";
+import { endpointText, parseIpAddress } from "../../lib/core/address.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { protocolText } from "../objects/object-columns.js";
@@ -59,9 +59,7 @@ function endpoint(text: string, what: string): { readonly address: string; reado
   return { address, port };
 }
 
-/** "203.0.113.10:80" or "[2001:db8::1]:80". */
-export const formatEnd = (address: string, port: number): string =>
-  address.includes(":") ? `[${address}]:${port}` : `${address}:${port}`;
+export const formatEnd = endpointText;
 
 export function formatFlow({ protocol, source, sourcePort, destination, destinationPort }: Flow): string {
   return `${protocolText(protocol)}:${formatEnd(source, sourcePort)}->${formatEnd(destination, destinationPort)}`;

@@ -116,7 +116,7 @@ export function parseIpAddress(text: string): IpAddress | null {
 }
 
 /** Text such as "203.0.113.10:80" or "[2001:db8::10]:80" (RFC 3986 §3.2.2). */
-export const endpointText = (address: IpAddress, port: number): string =>
+export const endpointText = (address: string, port: number): string =>
   address.includes(":") ? `[${address}]:${port}` : `${address}:${port}`;
 
 export type AddressFamily = "ipv4" | "ipv6";

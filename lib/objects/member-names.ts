@@ -1,4 +1,5 @@
 /** Names of a pool's members: the address, plus the port if several members share the address. */
+import { endpointText } from "../core/address.js";
 
 interface Named {
   readonly dip?: string | null | undefined;
@@ -7,8 +8,7 @@ interface Named {
 
 /** Returns "10.0.0.11:8080", "[2001:db8::11]:8080", or the address alone for port 0. */
 export function memberName({ dip, port }: Named): string {
-  const address = dip ?? "";
-  return !port ? address : address.includes(":") ? `[${address}]:${port}` : `${address}:${port}`;
+  return port ? endpointText(dip ?? "", port) : (dip ?? "");
 }
 
 /** Addresses that several of these members have. */

@@ -6,7 +6,7 @@
  * There are two implementations: `lib/runtime/node/` (real) and `test/kit/` (virtual). A crash is an environment that
  * never calls back again.
  */
-import type { AbstractLevel } from "abstract-level";
+import { type AbstractLevel, type AbstractBatchOptions } from "abstract-level";
 import type { AnantaError } from "../core/errors.js";
 import type { IpAddress } from "../core/brands.js";
 import type { Identity } from "../core/identity.js";
@@ -318,6 +318,9 @@ export interface DatagramSocket {
 
 /** Ordered key-value store for everything durable. Tests inject faults below it and below our checksums. */
 export type Store = AbstractLevel<string | Buffer | Uint8Array, Uint8Array, Uint8Array>;
+
+/** Write option that abstract-level's types lack: LevelDB calls fsync before the promise resolves. */
+export const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
 
 /**
  * Checks a store that has just been opened. Before it deletes damaged records, the check calls `keepCopy`, which

@@ -308,21 +308,17 @@ class AgentSession {
     if (this.#registered === null) return false;
     const host = this.#options.replica.state.host(this.#registered.hostId);
     if (host === null) {
-      this.end(new AnantaError("STALE_INCARNATION", "this host was removed"));
+      this.receiver.end(new AnantaError("STALE_INCARNATION", "this host was removed"));
       return true;
     }
     if (host.incarnation <= this.#registered.incarnation) return false;
-    this.end(
+    this.receiver.end(
       new AnantaError(
         "STALE_INCARNATION",
         `start ${this.#registered.incarnation} of host "${host.name}" was followed by start ${host.incarnation}`,
       ),
     );
     return true;
-  }
-
-  end(error: AnantaError): void {
-    this.receiver.end(error);
   }
 
   #receive(message: FromAgent): void {
@@ -368,7 +364,7 @@ class AgentSession {
       const terms = poolTerms(hello.terms, "hello.terms");
       if (terms.length > 0) await declareTerms(replica, { name: identity.name, terms }, REGISTER_DEADLINE_MS);
     } catch (caught) {
-      this.end(AnantaError.from(caught));
+      this.receiver.end(AnantaError.from(caught));
       return;
     }
     const result = await replica.submit({ origin, command }, REGISTER_DEADLINE_MS, () => !this.receiver.isOver);
@@ -378,12 +374,14 @@ class AgentSession {
       if (problem !== null) throw problem;
       await replica.whenApplied(result.index, REGISTER_DEADLINE_MS);
     } catch (caught) {
-      this.end(AnantaError.from(caught));
+      this.receiver.end(AnantaError.from(caught));
       return;
     }
     if (this.receiver.isOver || !result.ok) return;
     if (result.value.kind !== "host-registered") {
-      this.end(new AnantaError("INVALID_ARGUMENT", "origin: it belongs to an earlier request of another kind"));
+      this.receiver.end(
+        new AnantaError("INVALID_ARGUMENT", "origin: it belongs to an earlier request of another kind"),
+      );
       return;
     }
     const { hostId, incarnation, dips, refusedRanges } = result.value;

@@ -200,7 +200,7 @@ const messages = new WeakMap<WireUpdate, ToReceiver>();
 const messageOf = (projection: WireUpdate): ToReceiver => entryOf(messages, projection, () => ({ projection }));
 
 /** The open sessions of one kind of receiver. */
-export class OpenSessions<Session extends { end(error: AnantaError): void }> {
+export class OpenSessions<Session extends { readonly receiver: { end(error: AnantaError): void } }> {
   readonly #open = new Set<Session>();
   #epoch = 0;
 
@@ -223,7 +223,7 @@ export class OpenSessions<Session extends { end(error: AnantaError): void }> {
   /** Ends all sessions when a restore has begun a new epoch: receivers say hello again. */
   follow(clusterEpoch: number): void {
     if (clusterEpoch === this.#epoch) return;
-    if (this.#epoch !== 0) for (const session of [...this.#open]) session.end(newEpoch(clusterEpoch));
+    if (this.#epoch !== 0) for (const session of [...this.#open]) session.receiver.end(newEpoch(clusterEpoch));
     this.#epoch = clusterEpoch;
   }
 

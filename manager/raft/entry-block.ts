@@ -9,6 +9,7 @@
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { LogIndex, Term } from "../../lib/core/brands.js";
+import { getLong, setLong } from "../../lib/dataplane/long.js";
 import { decodeMembership } from "./core/membership-codec.js";
 import type { Entry } from "./core/types.js";
 
@@ -17,7 +18,6 @@ const HEADER_BYTES = 13;
 const ENTRY_HEADER_BYTES = 13;
 const COMMAND = 0;
 const MEMBERSHIP = 1;
-const TWO_TO_32 = 0x1_0000_0000;
 
 const remembered = new WeakMap<readonly Entry[], Uint8Array>(); // (B1)
 
@@ -75,13 +75,10 @@ export function decodeEntryBlock(bytes: Uint8Array): readonly Entry[] {
   return entries;
 }
 
-export function setUint64(view: DataView, at: number, value: number): void {
-  view.setUint32(at, Math.floor(value / TWO_TO_32));
-  view.setUint32(at + 4, value % TWO_TO_32);
-}
+export const setUint64 = setLong;
 
 export function getUint64(view: DataView, at: number): number {
-  const value = view.getUint32(at) * TWO_TO_32 + view.getUint32(at + 4);
+  const value = getLong(view, at);
   if (!Number.isSafeInteger(value)) throw malformed("a number is out of range");
   return value;
 }

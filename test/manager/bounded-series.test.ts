@@ -10,7 +10,7 @@ function update(series: BoundedSeries<null>, nowMs: number, packets: Record<stri
   const readings = Object.entries(packets).map(([vip, packetsIn]) => {
     return { labels: { vip }, open: 0, counts: { ...noCounts(), packetsIn }, facts: null };
   });
-  series.update(readings, nowMs);
+  Array.from(series.updating(readings, nowMs));
   return Object.fromEntries(series.all().map(({ labels, counts }) => [labels["vip"] ?? "", counts.packetsIn]));
 }
 

@@ -1,5 +1,6 @@
 /** Parser of "host:port" text for the operating system. IPv6 hosts are in brackets. */
 import { isIP } from "node:net";
+import { endpointText } from "../../core/address.js";
 import { AnantaError, messageOf } from "../../core/errors.js";
 
 export interface HostPort {
@@ -19,9 +20,7 @@ export function parseHostPort(address: string): HostPort {
   return { host, port };
 }
 
-export function formatHostPort(host: string, port: number): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
-}
+export const formatHostPort = endpointText;
 
 export function isLoopback(host: string): boolean {
   return host === "localhost" || host === "::1" || (isIP(host) === 4 && host.startsWith("127."));
