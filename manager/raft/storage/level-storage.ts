@@ -35,7 +35,7 @@ import {
 } from "./keys.js";
 import type { BlockInfo } from "./open-blocks.js";
 import { openLog, type FolderOptions, type FoundLog } from "./open-log.js";
-import { decodeBlockRecord, encodeBlockRecord, isDamage, seal, sealFacts } from "./records.js";
+import { decodeBlockRecord, encodeBlockRecord, isDamage, putFacts, seal, sealFacts } from "./records.js";
 import { clearOtherChunks, readChunk, verifySnapshot, writeChunk } from "./snapshot-chunks.js";
 import type { OpenedStorage, RaftStorage, StorageBatch, StoredSnapshot } from "./storage.js";
 import { SYNCED } from "./synced.js";
@@ -131,7 +131,7 @@ export class LevelStorage implements RaftStorage {
       let { tail } = opened;
       if (batch.snapshot !== null) tail = switchToReceived(opened, operations, batch.snapshot);
       if (batch.entries.length > 0) tail = await appendBlock(opened, operations, tail, batch);
-      if (tail !== opened.tail) operations.push({ type: "put", key: TAIL_KEY, value: sealFacts(tail) });
+      if (tail !== opened.tail) operations.push(putFacts(TAIL_KEY, tail));
       const writes: Promise<unknown>[] = [];
       if (batch.hardState !== null) writes.push(writeHardState(opened, operations, batch.hardState));
       if (operations.length > 0) writes.push(opened.store.batch(operations, SYNCED));
@@ -162,10 +162,7 @@ export class LevelStorage implements RaftStorage {
       const tail = { ...opened.tail, sequence: opened.tail.sequence + 1, snapshotIndex: snapshot.meta.index };
       opened.snapshot = record;
       opened.taking = null;
-      const operations: Operation[] = [
-        { type: "put", key: SNAPSHOT_KEY, value: sealFacts(record) },
-        { type: "put", key: TAIL_KEY, value: sealFacts(tail) },
-      ];
+      const operations: Operation[] = [putFacts(SNAPSHOT_KEY, record), putFacts(TAIL_KEY, tail)];
       await opened.store.batch(operations, SYNCED);
       this.#durable(opened, tail);
       await clearOtherChunks(opened.store, keptSets(opened));
@@ -186,7 +183,7 @@ export class LevelStorage implements RaftStorage {
       opened.receiving = null;
       await clearOtherChunks(opened.store, keptSets(opened));
       const operations: Operation[] = [
-        { type: "put", key: RECEIVING_KEY, value: sealFacts(record) },
+        putFacts(RECEIVING_KEY, record),
         { type: "put", key: chunkKey(chunkSetOf(record), 0), value: seal(data) },
       ];
       opened.receiving = record;
@@ -319,7 +316,7 @@ const keptSets = ({ snapshot, receiving, taking }: Opened): ChunkSet[] => {
 /** Writes term and vote to their file and, in the same batch as the entries, to the store. */
 function writeHardState(opened: Opened, operations: Operation[], { term, votedFor }: HardState): Promise<void> {
   opened.hardState = { generation: opened.hardState.generation + 1, term, votedFor };
-  operations.push({ type: "put", key: HARD_STATE_KEY, value: sealFacts(opened.hardState) });
+  operations.push(putFacts(HARD_STATE_KEY, opened.hardState));
   return opened.file.write(opened.hardState);
 }
 
@@ -327,7 +324,7 @@ function switchToReceived(opened: Opened, operations: Operation[], snapshot: Sto
   const record = opened.receiving;
   assert(record !== null && record.digest === snapshot.digest, "the snapshot was received and verified");
   assert(record.meta.index > (opened.snapshot?.meta.index ?? 0), "snapshots advance");
-  operations.push({ type: "put", key: SNAPSHOT_KEY, value: sealFacts(record) }, { type: "del", key: RECEIVING_KEY });
+  operations.push(putFacts(SNAPSHOT_KEY, record), { type: "del", key: RECEIVING_KEY });
   for (const block of opened.blocks) operations.push({ type: "del", key: blockKey(block.firstIndex) });
   opened.blocks = [];
   opened.snapshot = record;

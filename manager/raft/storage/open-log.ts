@@ -18,7 +18,7 @@
  * before damage is removed from it.
  */
 import type { LogIndex, Term } from "../../../lib/core/brands.js";
-import { AnantaError } from "../../../lib/core/errors.js";
+import { AnantaError, orNull } from "../../../lib/core/errors.js";
 import type { Store } from "../../../lib/runtime/env.js";
 import type { VotingRight } from "../core/types.js";
 import { STORAGE_FORMAT, chunkSetOf, storedSnapshotOf, type Meta, type SnapshotRecord, type Tail } from "./facts.js";
@@ -26,7 +26,7 @@ import type { HardStateFile, StoredHardState } from "./hard-state-file.js";
 import { HARD_STATE_KEY, META_KEY, RECEIVING_KEY, SNAPSHOT_KEY, TAIL_KEY } from "./keys.js";
 import { endsAt, readBlocks, type BlockInfo } from "./open-blocks.js";
 import { judgeHardState } from "./open-hard-state.js";
-import { isDamage, sealFacts, unsealFacts } from "./records.js";
+import { isDamage, putFacts, sealFacts, unsealFacts } from "./records.js";
 import { clearOtherChunks, countWholeChunks, verifySnapshot } from "./snapshot-chunks.js";
 import type { OpenedStorage } from "./storage.js";
 import { SYNCED } from "./synced.js";
@@ -91,10 +91,7 @@ export async function openLog(
     // (O1)
     const cut = log.cut.map((key) => ({ type: "del" as const, key }));
     const dropSnapshot = snapshot.damage === null ? [] : [{ type: "del" as const, key: SNAPSHOT_KEY }];
-    const facts = [
-      { type: "put" as const, key: META_KEY, value: sealFacts(found) },
-      { type: "put" as const, key: TAIL_KEY, value: sealFacts(tail) },
-    ];
+    const facts = [putFacts(META_KEY, found), putFacts(TAIL_KEY, tail)];
     await store.batch([...cut, ...dropSnapshot, ...facts], SYNCED);
   }
   await equalize(store, file, judged.hardState, copy.fact);
@@ -146,11 +143,8 @@ async function format(store: Store, file: HardStateFile, { owner, bootstrap, joi
   if (file.unused) await file.write(hardState);
   const folder = lost === null && damage === null ? (join ?? "") : "";
   const meta: Meta = { format: STORAGE_FORMAT, ...owner, lost, damage, folder };
-  const facts = [
-    { type: "put" as const, key: META_KEY, value: sealFacts(meta) },
-    { type: "put" as const, key: HARD_STATE_KEY, value: sealFacts(hardState) },
-  ];
-  if (damage === null) facts.push({ type: "put" as const, key: TAIL_KEY, value: sealFacts(NO_TAIL) });
+  const facts = [putFacts(META_KEY, meta), putFacts(HARD_STATE_KEY, hardState)];
+  if (damage === null) facts.push(putFacts(TAIL_KEY, NO_TAIL));
   await store.batch(facts, SYNCED);
 }
 
@@ -159,10 +153,8 @@ async function readMeta(
   { owner }: FolderOptions,
 ): Promise<{ readonly meta: Meta; readonly damage: string | null }> {
   const record = (await store.get(META_KEY))!; // `format` has written it
-  let meta: Meta;
-  try {
-    meta = unsealFacts<Meta>(record);
-  } catch {
+  const meta = orNull(() => unsealFacts<Meta>(record));
+  if (meta === null) {
     // The record said whether term and vote were ever lost. Without it the safe assumption is that they were.
     const lost = "the record that says whose data this is cannot be read";
     return { meta: { format: STORAGE_FORMAT, ...owner, lost, damage: null, folder: "" }, damage: lost };
@@ -192,11 +184,8 @@ async function readFact<Fact>(
 ): Promise<{ readonly fact: Fact | null; readonly damage: string | null }> {
   const record = await store.get(key);
   if (record === undefined) return { fact: null, damage: `${what} is missing` };
-  try {
-    return { fact: unsealFacts<Fact>(record), damage: null };
-  } catch {
-    return { fact: null, damage: `${what} cannot be read` };
-  }
+  const fact = orNull(() => unsealFacts<Fact>(record));
+  return { fact, damage: fact === null ? `${what} cannot be read` : null };
 }
 
 /** (O2) of open-hard-state.ts: makes file and copy equal. */
@@ -233,12 +222,9 @@ async function readReceiving(
   const none = { record: null, next: 0 };
   const sealed = await store.get(RECEIVING_KEY);
   if (sealed === undefined) return { ...none, finding: null };
-  let record: SnapshotRecord;
-  try {
-    record = unsealFacts<SnapshotRecord>(sealed);
-  } catch {
+  const record = orNull(() => unsealFacts<SnapshotRecord>(sealed));
+  if (record === null)
     return { ...none, finding: "the record of a snapshot transfer cannot be read; the transfer starts again" };
-  }
   if (record.meta.index <= (present?.meta.index ?? 0)) return { ...none, finding: null };
   const { whole, damaged } = await countWholeChunks(store, record);
   const finding = damaged ? `chunk ${whole} of a snapshot transfer cannot be read; it is fetched again` : null;

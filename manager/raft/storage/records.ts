@@ -48,6 +48,9 @@ export function unseal(record: Uint8Array): Uint8Array {
 
 export const sealFacts = (facts: unknown): Uint8Array => seal(new TextEncoder().encode(JSON.stringify(facts)));
 
+/** Operation of a batch that stores facts. */
+export const putFacts = (key: Uint8Array, facts: unknown) => ({ type: "put", key, value: sealFacts(facts) }) as const;
+
 /** No further validation: the record is ours, and its checksum was correct. */
 export const unsealFacts = <Facts>(record: Uint8Array): Facts =>
   JSON.parse(new TextDecoder().decode(unseal(record))) as Facts;

@@ -22,7 +22,7 @@ import { chunkSetOf, STORAGE_FORMAT, type Meta, type SnapshotRecord, type Tail }
 import { HardStateFile, type StoredHardState } from "./hard-state-file.js";
 import { HARD_STATE_KEY, META_KEY, SNAPSHOT_KEY, TAIL_KEY } from "./keys.js";
 import type { LevelStorageOptions } from "./level-storage.js";
-import { sealFacts } from "./records.js";
+import { putFacts } from "./records.js";
 import { verifySnapshot, writeChunk } from "./snapshot-chunks.js";
 import { SYNCED } from "./synced.js";
 
@@ -91,15 +91,8 @@ async function writeFolder(
       let number = 0;
       for await (const chunk of file.chunks()) await writeChunk(store, chunkSetOf(record), number++, chunk);
       await verifySnapshot(store, record);
-      await store.batch(
-        [
-          { type: "put", key: META_KEY, value: sealFacts(meta) },
-          { type: "put", key: HARD_STATE_KEY, value: sealFacts(hardState) },
-          { type: "put", key: SNAPSHOT_KEY, value: sealFacts(record) },
-          { type: "put", key: TAIL_KEY, value: sealFacts(tail) },
-        ],
-        SYNCED,
-      ); // (F3)
+      const facts = [putFacts(META_KEY, meta), putFacts(HARD_STATE_KEY, hardState)];
+      await store.batch([...facts, putFacts(SNAPSHOT_KEY, record), putFacts(TAIL_KEY, tail)], SYNCED); // (F3)
       await hardStateFile.writeMark(tail);
     } finally {
       await store.close();
