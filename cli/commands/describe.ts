@@ -8,6 +8,7 @@ import { isRange, portsText } from "../../lib/core/rule-ports.js";
 import { VIP_FIELDS } from "../../lib/objects/vip.js";
 import { memberName } from "../../lib/objects/member-names.js";
 import type { Client } from "../../lib/client/client.js";
+import { readObjects } from "../objects/read-objects.js";
 import { holdersOf, holderText } from "../status/address-holders.js";
 import { clusterView } from "../status/cluster-view.js";
 import { clusterListings } from "../status/cluster-tables.js";
@@ -118,9 +119,7 @@ async function describeVip(
           .readPages(snat.list, { vip: vip.address, stale })
           .then(({ pages }) => pages.flatMap((page) => page.blocks))
       : [],
-    client
-      .readPages(operator.list, { kind: "BackendPool", tenant, stale })
-      .then((listed) => listed.pages.flatMap(({ objects }) => objects)),
+    readObjects(client, { kind: "BackendPool", tenant, stale }),
   ]);
   const used = new Set([...[...rules, ...forwarded].map(({ pool }) => pool), ...(outbound?.pools ?? [])]);
   const members = pools
@@ -234,20 +233,18 @@ async function describePool(
   const backendPool = poolSpecOf(object);
   const status = statusOf(object);
   const name = metadataOf(object).name;
-  const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant, stale });
-  const users = pages
-    .flatMap((page) => page.objects)
-    .flatMap((user) => {
-      const vip = vipSpecOf(user);
-      const rules = vip.rules.filter(({ pool }) => pool === name).map((rule) => `rule ${rule.name}`);
-      const forwarded = vip.inboundNat.filter(({ pool }) => pool === name);
-      const uses = [
-        ...rules,
-        ...forwarded.map((nat) => `inbound NAT ${nat.name}`),
-        ...((vip.outbound?.pools ?? []).includes(name) ? ["outbound"] : []),
-      ];
-      return uses.length === 0 ? [] : [[metadataOf(user).name, vip.address, uses.join(", ")]];
-    });
+  const vips = await readObjects(client, { kind: "Vip", tenant, stale });
+  const users = vips.flatMap((user) => {
+    const vip = vipSpecOf(user);
+    const rules = vip.rules.filter(({ pool }) => pool === name).map((rule) => `rule ${rule.name}`);
+    const forwarded = vip.inboundNat.filter(({ pool }) => pool === name);
+    const uses = [
+      ...rules,
+      ...forwarded.map((nat) => `inbound NAT ${nat.name}`),
+      ...((vip.outbound?.pools ?? []).includes(name) ? ["outbound"] : []),
+    ];
+    return uses.length === 0 ? [] : [[metadataOf(user).name, vip.address, uses.join(", ")]];
+  });
   const hasLimits = backendPool.members.some(({ maxConnections }) => Boolean(maxConnections));
   const ifLimits = <Cell>(cell: Cell): Cell[] => (hasLimits ? [cell] : []);
   const members = backendPool.members.map(({ dip, port, weight, maxConnections }, at) => [

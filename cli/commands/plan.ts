@@ -14,12 +14,12 @@ import { documentFromWire, wireApplyObject } from "../../lib/documents/wire.js";
 import type { Client } from "../../lib/client/client.js";
 import { collect, shortName, printWarnings } from "../objects/changing.js";
 import { defaultMaxPorts, maxPortsOf, NOT_STATED, withMaxPorts } from "../../lib/objects/port-limit.js";
+import { readObjects } from "../objects/read-objects.js";
 import { surveyedView } from "../reading.js";
 import { checkFeatureLevel, readCheckedFiles } from "../objects/checked-files.js";
 import type { Context } from "../context.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { operator } from "../../lib/client/methods.js";
-import type { ApiObject } from "../../lib/client/object-client.js";
 import { fieldLine } from "../objects/field-lines.js";
 import { objectChange, type ObjectChange } from "../objects/object-changes.js";
 import { formatOption, isStructured, serialize, type Format } from "../terminal/output.js";
@@ -119,8 +119,7 @@ async function storedObjects(client: Client, wanted: readonly ApplyObject[]): Pr
   }
   const found: ApplyObject[] = [];
   for (const request of lists.values()) {
-    const { pages } = await client.readPages(operator.list, request);
-    for (const object of pages.flatMap((page): readonly ApiObject[] => page.objects)) {
+    for (const object of await readObjects(client, request)) {
       const checked = validateDocument(documentFromWire(object));
       if ("ok" in checked) found.push(checked.ok);
     }

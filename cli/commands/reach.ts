@@ -1,6 +1,5 @@
 /** `ananta reach`: can clients of a network use a service, and if not, why? */
 import { Command } from "commander";
-import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { hostPrefix, parsePrefix, type Prefix, prefixContains } from "../../lib/core/prefix.js";
@@ -9,6 +8,7 @@ import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { namedService } from "../objects/named-service.js";
 import { serviceProblem } from "../objects/object-columns.js";
+import { readObjects } from "../objects/read-objects.js";
 import { EXIT, type ExitCode, UsageError } from "../terminal/exit-codes.js";
 import { type Format, formatOption, isStructured, serializeAs } from "../terminal/output.js";
 import { metadataOf, vipSpecOf } from "../../lib/client/message-parts.js";
@@ -48,8 +48,7 @@ async function reach(context: Context, options: ReachOptions, command: Command):
   const answers: Answer[] = [];
   for (const vip of vips) {
     const owner = metadataOf(vip).tenant;
-    const { pages } = await client.readPages(operator.list, { kind: "Tenant", tenant: owner, stale: false });
-    const own = pages.flatMap(({ objects }) => objects)[0];
+    const [own] = await readObjects(client, { kind: "Tenant", tenant: owner, stale: false });
     answers.push({
       vip: `${owner}/${metadataOf(vip).name}`,
       address: vipSpecOf(vip).address,

@@ -10,6 +10,7 @@ import type { Context } from "../context.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { protocolText } from "../objects/object-columns.js";
+import { readObjects } from "../objects/read-objects.js";
 import { type ReadOptions, reportAge, STALE, tenantAsked } from "../reading.js";
 import { EXIT } from "../terminal/exit-codes.js";
 import { formatOption, isStructured, listDocument, type ReadAt, serialize } from "../terminal/output.js";
@@ -35,8 +36,8 @@ async function show(context: Context, named: readonly string[], options: ReadOpt
   const tenants = [...new Set(vips.map((vip) => metadataOf(vip).tenant))];
   const pools = new Map<string, DecodedObject>();
   for (const tenant of tenants) {
-    const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant, stale });
-    for (const { objects } of pages) for (const pool of objects) pools.set(`${tenant}/${metadataOf(pool).name}`, pool);
+    const ofTenant = await readObjects(client, { kind: "BackendPool", tenant, stale });
+    for (const pool of ofTenant) pools.set(`${tenant}/${metadataOf(pool).name}`, pool);
   }
   const entries = vips.flatMap((vip) => entriesOf(vip, (name) => pools.get(`${metadataOf(vip).tenant}/${name}`)));
   if (isStructured(output)) context.print(serialize(listDocument(entries.map(documentOf), read, stale), output));

@@ -5,6 +5,7 @@
 import { type Client, noAnswer } from "../../lib/client/client.js";
 import { operator, snat } from "../../lib/client/methods.js";
 import { ananta } from "../../proto/gen/wire.js";
+import { readObjects } from "../objects/read-objects.js";
 import type { HostRow, MuxRow } from "../status/cluster-rows.js";
 import { clusterView } from "../status/cluster-view.js";
 import { protocolText, serviceProblem } from "../objects/object-columns.js";
@@ -177,10 +178,7 @@ export class SiteFacts {
   }
 
   async #readVips(): Promise<readonly VipFacts[]> {
-    const list = async (kind: string) =>
-      (await this.#client.readPages(operator.list, { kind, tenant: "", stale: true })).pages.flatMap(
-        ({ objects }) => objects,
-      );
+    const list = (kind: string) => readObjects(this.#client, { kind, tenant: "", stale: true });
     const [vips, pools] = await Promise.all([list("Vip"), list("BackendPool")]);
     const poolAt = new Map(pools.map((pool) => [`${metadataOf(pool).tenant}/${metadataOf(pool).name}`, pool]));
     return vips.map((vip) => vipFacts(vip, poolAt));

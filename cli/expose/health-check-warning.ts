@@ -1,11 +1,11 @@
 /** Warns of exposed TCP ports that no health check covers, and of health checks that harm their service. */
 import type { Client } from "../../lib/client/client.js";
-import { operator } from "../../lib/client/methods.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 import type { VipRule } from "../../lib/objects/vip.js";
 import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { isRange } from "../../lib/core/rule-ports.js";
+import { readObjects } from "../objects/read-objects.js";
 import { poolSpecIn, vipSpecIn } from "../objects/written.js";
 import { type Exposure, serves } from "./objects.js";
 import { isSeveral } from "./ports.js";
@@ -62,9 +62,8 @@ export async function healthCheckWarning(
 
 /** Backend ports of each Vip's first rule for the pool. A health check with port 0 uses the oldest Vip's. */
 async function firstPorts(client: Client, { ref }: ApplyObject): Promise<readonly number[]> {
-  const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant: ref.tenant });
-  const ports = pages
-    .flatMap(({ objects }) => objects)
+  const vips = await readObjects(client, { kind: "Vip", tenant: ref.tenant });
+  const ports = vips
     .flatMap(
       (vip) =>
         vipSpecOf(vip).rules.find((rule) => rule.pool === ref.name && rule.backendPort > 0 && !isRange(rule)) ?? [],

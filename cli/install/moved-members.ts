@@ -4,6 +4,7 @@ import { operator } from "../../lib/client/methods.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { wireApplyObject } from "../../lib/documents/wire.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
+import { readObjects } from "../objects/read-objects.js";
 import { storedOf } from "../objects/updating.js";
 import { objectOf, poolSpecIn } from "../objects/written.js";
 
@@ -17,9 +18,9 @@ interface Move {
 export async function moveMembers(client: Client, { host, from, to }: Move): Promise<readonly string[]> {
   const own = (await client.read(operator.clusterStatus, {})).response.hosts.find(({ name }) => name === host);
   const tenant = own?.dipTenants[own.dips.indexOf(to)] ?? DEFAULT_TENANT;
-  const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant });
+  const pools = await readObjects(client, { kind: "BackendPool", tenant });
   const changed: string[] = [];
-  for (const pool of pages.flatMap(({ objects }) => objects).map(storedOf)) {
+  for (const pool of pools.map(storedOf)) {
     const spec = poolSpecIn(pool);
     const isOfAnother = pool.status.members.some((one) => one.dip === from && !["", host].includes(one.host));
     if (!spec?.members.some(({ dip }) => dip === from) || isOfAnother || pool.status.phase === "Deleting") continue;

@@ -22,6 +22,7 @@ import type { ManagerSettings } from "../../manager/settings.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { siteKeys } from "../certs/site-keys.js";
 import { type Membership, membershipsOf } from "../objects/memberships.js";
+import { readObjects } from "../objects/read-objects.js";
 import { restoreReplica, snapshotFacts, succeedReplica } from "../snapshot/restore-replica.js";
 import { moveMembers } from "./moved-members.js";
 import type { Shell } from "../terminal/shell.js";
@@ -119,9 +120,8 @@ export function siteAccess(shell: Pick<Shell, "env" | "secured">): SiteAccess {
     vipCount: async () => (await status()).vips,
     drainOf: async (host) => (await status()).hosts.find(({ name }) => name === host)?.drain?.reason ?? null,
     canSpare: async (host) => {
-      const { pages } = await client().readPages(operator.list, { kind: "BackendPool", tenant: "" });
-      const served = pages
-        .flatMap(({ objects }) => objects)
+      const pools = await readObjects(client(), { kind: "BackendPool", tenant: "" });
+      const served = pools
         .map((pool) =>
           statusOf(pool)
             .members.filter(({ health }) => health === "up")

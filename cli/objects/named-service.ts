@@ -1,13 +1,12 @@
 /** Finds the service that a user names: a VIP by name or address, or a GlobalEndpoint by name or DNS name. */
-import { operator } from "../../lib/client/methods.js";
 import type { Client } from "../../lib/client/client.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { parseIpAddress } from "../../lib/core/address.js";
 import { AnantaError } from "../../lib/core/errors.js";
+import { readObjects } from "./read-objects.js";
 
 export async function listObjects(client: Client, kind: "Vip" | "GlobalEndpoint"): Promise<readonly DecodedObject[]> {
-  const { pages } = await client.readPages(operator.list, { kind, tenant: "", stale: false });
-  return pages.flatMap(({ objects }) => objects);
+  return readObjects(client, { kind, tenant: "", stale: false });
 }
 
 export interface NamedService {

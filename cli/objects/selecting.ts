@@ -1,11 +1,11 @@
 /** Finds objects by their labels, for `delete -l`, `apply --prune` and `wait -l`. */
 import type { Client } from "../../lib/client/client.js";
-import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { DEFAULT_TENANT, type ObjectKind, type ObjectRef } from "../../lib/objects/kinds.js";
 import { metadataOf } from "../../lib/client/message-parts.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "./label-selector.js";
+import { readObjects } from "./read-objects.js";
 import { objectType, parseTargets } from "./resource-types.js";
 
 export const SELECTOR_FLAGS = "-l, --selector <selector>";
@@ -34,8 +34,8 @@ export async function select(
   const found: Selected[] = [];
   for (const kind of kinds) {
     // An empty tenant means the default tenant, as in Get. The List RPC would read it as all tenants.
-    const { pages } = await client.readPages(operator.list, { kind, tenant: tenant || DEFAULT_TENANT });
-    for (const object of pages.flatMap(({ objects }) => objects)) {
+    const objects = await readObjects(client, { kind, tenant: tenant || DEFAULT_TENANT });
+    for (const object of objects) {
       const { tenant: own, name, labels, generation } = metadataOf(object);
       if (selects(labels)) found.push({ ref: { kind, tenant: own, name, generation }, object });
     }

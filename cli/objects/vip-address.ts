@@ -5,6 +5,7 @@ import { DEFAULT_TENANT, type ObjectKind } from "../../lib/objects/kinds.js";
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import { metadataOf } from "../../lib/client/message-parts.js";
+import { readObjects } from "./read-objects.js";
 
 interface NamedVip {
   /** Address or name. */
@@ -38,8 +39,8 @@ export async function vipRefOf(
 ): Promise<{ readonly tenant: string; readonly name: string }> {
   const address = parseIpAddress(vip);
   if (address === null) return { tenant, name: vip };
-  const { pages } = await client.readPages(operator.list, { kind: "Vip", tenant: "", stale });
-  const found = pages.flatMap(({ objects }) => objects).find((object) => object.vip?.address === address);
+  const vips = await readObjects(client, { kind: "Vip", tenant: "", stale });
+  const found = vips.find((object) => object.vip?.address === address);
   if (found === undefined) throw new AnantaError("NOT_FOUND", `no Vip has the address ${address}`);
   return { tenant: metadataOf(found).tenant, name: metadataOf(found).name };
 }

@@ -6,6 +6,7 @@ import { nullIf } from "../../lib/core/errors.js";
 import { portsText } from "../../lib/core/rule-ports.js";
 import { type HostFindings, type KnownFacts, knownFacts, triedPorts } from "../../lib/objects/member-cause.js";
 import { ananta } from "../../proto/gen/wire.js";
+import { readObjects } from "../objects/read-objects.js";
 import { clusterView, muxProblem } from "../status/cluster-view.js";
 import type { Flow } from "../flows/five-tuple.js";
 import { hostFault } from "../status/host-problems.js";
@@ -101,9 +102,8 @@ const CHECK_TIMEOUT_MS = 14_000;
 export async function membersOfVip(client: Client, vip: DecodedObject): Promise<readonly string[]> {
   const names = new Set(vipSpecOf(vip).rules.map(({ pool }) => pool));
   const tenant = metadataOf(vip).tenant;
-  const { pages } = await client.readPages(operator.list, { kind: "BackendPool", tenant });
-  return pages
-    .flatMap(({ objects }) => objects)
+  const pools = await readObjects(client, { kind: "BackendPool", tenant });
+  return pools
     .filter((pool) => names.has(metadataOf(pool).name))
     .flatMap((pool) => poolSpecOf(pool).members.map(({ dip }) => dip));
 }

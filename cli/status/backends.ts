@@ -1,9 +1,9 @@
 /** Finds the VIPs whose backends would not survive the loss of one server. */
 import type { Client } from "../../lib/client/client.js";
 import { metadataOf, statusOf, vipSpecOf } from "../../lib/client/message-parts.js";
-import { operator } from "../../lib/client/methods.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { workingHosts } from "../../lib/objects/member-cause.js";
+import { readObjects } from "../objects/read-objects.js";
 
 /** The hosts behind one pool of a VIP. */
 export interface Backends {
@@ -15,10 +15,7 @@ export interface Backends {
 /** Lists the hosts of each pool of each enabled VIP. Needs no quorum. Null: the objects cannot be read. */
 export async function backendsOf(client: Client, endpoint: string | undefined): Promise<readonly Backends[] | null> {
   const first = Math.max(0, client.endpoints.indexOf(endpoint ?? ""));
-  const all = async (kind: string) =>
-    (await client.readPages(operator.list, { kind, tenant: "", stale: true }, { first })).pages.flatMap(
-      ({ objects }) => objects,
-    );
+  const all = (kind: string) => readObjects(client, { kind, tenant: "", stale: true }, { first });
   const [vips, pools] = await Promise.all([all("Vip"), all("BackendPool")]).catch(() => [null, null] as const);
   if (vips === null) return null;
   const hostsOf = new Map(
