@@ -126,6 +126,13 @@ export class Context {
     this.notify(`${this.paintError("warning:")} ${line}`);
   }
 
+  /** Prints the problems and a last line that sums them up. Returns the error that ends the command. */
+  refusal(problems: readonly string[], summary: string): ReportedError {
+    for (const line of problems) this.notify(line);
+    this.notify(`${this.paintError("error:")} ${summary}`);
+    return new ReportedError(EXIT.refused);
+  }
+
   /** Wraps the action of a command: any error becomes an exit code and at most one message. */
   action<Arguments extends unknown[]>(
     run: (...given: Arguments) => Promise<ExitCode>,

@@ -2,7 +2,7 @@
 import { Command, Option } from "commander";
 import { DEFAULT_TENANT, isKind, KIND_WORDS } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
-import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
+import { UsageError } from "../terminal/exit-codes.js";
 import {
   countProblems,
   fileText,
@@ -77,11 +77,8 @@ async function fromFiles(
   const problems: ProblemLine[] = [...manifests.problems];
   const deletions = manifests.objects.flatMap((object) => deletionOf(object, options.tenant ?? null, problems));
   if (problems.length > 0) {
-    for (const line of problems) context.notify(line);
-    context.notify(
-      `${context.paintError("error:")} ${countProblems(problems, options.filename, manifests.fileCount)}; nothing was deleted`,
-    );
-    throw new ReportedError(EXIT.refused);
+    const where = countProblems(problems, options.filename, manifests.fileCount);
+    throw context.refusal(problems, `${where}; nothing was deleted`);
   }
   if (deletions.length === 0) throw new UsageError(`no objects in ${options.filename.map(fileText).join(", ")}`);
   return deletions.reverse(); // objects that refer to others are usually written after them

@@ -4,7 +4,7 @@ import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { documentFromWire } from "../../lib/documents/wire.js";
 import { clusterListings } from "../status/cluster-tables.js";
 import type { Context } from "../context.js";
-import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
+import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { parseLabelSelector } from "../objects/label-selector.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
@@ -170,8 +170,7 @@ async function getProcesses(
   const rows = names.length === 0 ? listings.rows : listings.rows.filter(({ name }) => names.includes(name));
   for (const name of names) {
     if (rows.some((row) => row.name === name)) continue;
-    context.notify(`${context.paintError("error:")} ${type.name} "${name}" does not exist (NOT_FOUND)`);
-    throw new ReportedError(EXIT.refused);
+    throw context.refusal([], `${type.name} "${name}" does not exist (NOT_FOUND)`);
   }
   return {
     documents: rows.map(({ document }) => document),

@@ -7,7 +7,7 @@ import { readFailure } from "../objects/manifests.js";
 import { renderSite } from "../site/render.js";
 import { changesIn, type FileChange, writeRendered } from "../site/rendered-folder.js";
 import { readSite } from "../site/site-file.js";
-import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
+import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { createTable } from "../terminal/table.js";
 
 interface RenderOptions {
@@ -32,11 +32,7 @@ async function render(context: Context, file: string, { out, overwrite = false }
   const read = readSite(name, await files.read(file).catch((caught: unknown) => unusable(file, caught)));
   if ("problems" in read) {
     const count = read.problems.length;
-    for (const line of read.problems) context.notify(line);
-    context.notify(
-      `${context.paintError("error:")} ${count} problem${count === 1 ? "" : "s"} in ${name}; nothing was written`,
-    );
-    throw new ReportedError(EXIT.refused);
+    throw context.refusal(read.problems, `${count} problem${count === 1 ? "" : "s"} in ${name}; nothing was written`);
   }
   const rendered = renderSite(read.site);
   const changes = await changesIn(out, rendered, files).catch((caught: unknown) => unusable(out, caught));

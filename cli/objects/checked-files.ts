@@ -9,7 +9,7 @@ import { levelError, levelProblems } from "../../lib/documents/request-problems.
 import type { ApplyObject } from "../../lib/objects/kinds.js";
 import type { Context } from "../context.js";
 import { surveyedView } from "../reading.js";
-import { EXIT, ReportedError, UsageError } from "../terminal/exit-codes.js";
+import { UsageError } from "../terminal/exit-codes.js";
 import {
   checkManifests,
   countProblems,
@@ -54,10 +54,7 @@ export async function readCheckedFiles(
     );
   const { objects, problems } = checkManifests(manifests.objects, options.tenant ?? null);
   const end = (lines: readonly ProblemLine[], result = outcome): never => {
-    for (const line of lines) context.notify(line);
-    const where = countProblems(lines, options.filename, manifests.fileCount);
-    context.notify(`${context.paintError("error:")} ${where}; ${result}`);
-    throw new ReportedError(EXIT.refused);
+    throw context.refusal(lines, `${countProblems(lines, options.filename, manifests.fileCount)}; ${result}`);
   };
   const found = [...manifests.problems, ...problems];
   if (found.length > 0) end(found);

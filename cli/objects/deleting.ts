@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { formatProblem } from "../../lib/objects/problems.js";
 import type { Context } from "../context.js";
-import { EXIT, type ExitCode, ReportedError } from "../terminal/exit-codes.js";
+import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { ChangeOutput } from "./change-output.js";
 import { printOutcomes, printWarnings, reportNotInForce, shortName, waitInForce } from "./changing.js";
 import { problemLine, type Source } from "./manifests.js";
@@ -45,16 +45,13 @@ export async function deleteAll(
         continue;
       }
       if (problems.length === 0) throw error;
-      for (const problem of problems) {
+      const lines = problems.map((problem) => {
         const source = deletions[problem.object]?.source ?? null;
-        context.notify(
-          source === null ? formatProblem({ path: "", message: problem.message }) : problemLine(source, problem),
-        );
-      }
+        return source === null ? formatProblem({ path: "", message: problem.message }) : problemLine(source, problem);
+      });
       const isChanged = problems.some(({ code }) => code === "GENERATION_CONFLICT");
       const why = isChanged ? "somebody else has just changed a selected object; " : "";
-      context.notify(`${context.paintError("error:")} ${why}${options.outcome}`);
-      throw new ReportedError(EXIT.refused);
+      throw context.refusal(lines, `${why}${options.outcome}`);
     }
   }
   return { deleted: [], exitCode: EXIT.ok };
