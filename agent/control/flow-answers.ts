@@ -1,5 +1,6 @@
 /** Answers questions of the Managers about flows (`proto/ananta/v1/flows.proto`). */
 import { ananta } from "../../proto/gen/wire.js";
+import { pick } from "../../lib/core/present.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import type { FlowSide, HostFlow } from "../dataplane/records/flow-record.js";
 import type { FlowFilter, FoundFlows } from "../dataplane/records/flow-search.js";
@@ -34,14 +35,8 @@ function filterOf({ flow, protocol, vip, dipIds, remote, fromMs, untilMs, state,
   };
 }
 
-const tupleOf = ({ protocol, source, sourcePort, destination, destinationPort }: WireTuple): FiveTuple =>
-  ({
-    protocol,
-    source,
-    sourcePort,
-    destination,
-    destinationPort,
-  }) as FiveTuple;
+const tupleOf = (wire: WireTuple): FiveTuple =>
+  pick(wire, "protocol", "source", "sourcePort", "destination", "destinationPort") as FiveTuple;
 
 function toWire(flow: HostFlow): ananta.v1.FlowRecord.$Properties {
   const { tuple, inside, isOutbound, remote, backend } = flow;

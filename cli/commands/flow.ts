@@ -3,6 +3,7 @@
  * other subcommands show records of flows.
  */
 import { Command, Option } from "commander";
+import { pick } from "../../lib/core/present.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
@@ -81,13 +82,7 @@ async function explain(context: Context, words: readonly string[], command: Comm
       dip,
       host,
       steps: steps.map(({ what, found }) => ({ what, found })),
-      muxes: muxes.map((mux) => ({
-        mux: mux.mux,
-        answered: mux.answered,
-        inFlowTable: mux.inFlowTable,
-        dip: mux.dip,
-        reason: mux.reason,
-      })),
+      muxes: muxes.map((mux) => pick(mux, "mux", "answered", "inFlowTable", "dip", "reason")),
     };
     context.print(serializeAs("FlowExplanation", document, output));
     return exitCode;

@@ -7,6 +7,7 @@
  */
 import { Command } from "commander";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
+import { pick } from "../../lib/core/present.js";
 import { addressOf, withAddress } from "../../lib/objects/chosen-address.js";
 import { API_VERSION, type ApplyObject, objectKey, type ObjectKind } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
@@ -190,9 +191,7 @@ function planDocument(changes: readonly ObjectChange[], snat: readonly SnatPlan[
     apiVersion: API_VERSION,
     kind: "Plan",
     changes: changes.map(({ wanted: { ref }, change, fields, members }) => ({
-      kind: ref.kind,
-      tenant: ref.tenant,
-      name: ref.name,
+      ...pick(ref, "kind", "tenant", "name"),
       change,
       fields: fields.map(({ path, before, after }) => ({ path, before: before ?? null, after: after ?? null })),
       ...(members === null ? {} : { members }),
@@ -200,9 +199,7 @@ function planDocument(changes: readonly ObjectChange[], snat: readonly SnatPlan[
     snat: snat.map(({ after, ...one }) => ({
       ...one,
       ports: after.stockPorts,
-      dips: after.dips,
-      dipsMax: after.dipsMax,
-      promisedPorts: after.promisedPorts,
+      ...pick(after, "dips", "dipsMax", "promisedPorts"),
       vipsNeeded: Number.isFinite(after.vipsNeeded) ? Math.max(1, after.vipsNeeded) : null,
     })),
   };

@@ -1,6 +1,6 @@
 /** `ananta pool`, and `pool health`, which shows the state of pool members with its reason. */
 import { Command } from "commander";
-import { given } from "../../lib/core/present.js";
+import { given, pick } from "../../lib/core/present.js";
 import type { MemberHealth } from "../../lib/objects/member-cause.js";
 import { API_VERSION, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { memberName } from "../../lib/objects/member-names.js";
@@ -117,23 +117,8 @@ const membersOf = (pool: DecodedObject): readonly MemberRow[] =>
       health: is,
       reason,
       ...given({ serving, activeEpoch: activeEpoch || undefined, standby: standby || undefined }),
-      ...(agentless && {
-        carriers: carriers.map((one) => ({
-          host: one.host,
-          health: one.health,
-          reason: one.reason,
-          serving: one.serving,
-        })),
-      }),
-      ...(lastRun && {
-        lastRun: {
-          command: lastRun.command,
-          role: lastRun.role,
-          epoch: lastRun.epoch,
-          reason: lastRun.reason,
-          durationMs: lastRun.durationMs,
-        },
-      }),
+      ...(agentless && { carriers: carriers.map((one) => pick(one, "host", "health", "reason", "serving")) }),
+      ...(lastRun && { lastRun: pick(lastRun, "command", "role", "epoch", "reason", "durationMs") }),
     }),
   );
 

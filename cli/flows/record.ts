@@ -1,5 +1,6 @@
 /** Record of a flow as the commands use it: all fields present, times in ms since 1970. */
 import { ananta } from "../../proto/gen/wire.js";
+import { pick } from "../../lib/core/present.js";
 import { type Flow, formatEnd, formatFlow } from "./five-tuple.js";
 import { timeText } from "../terminal/times.js";
 import { FlowEnd, flowEndOf } from "../../lib/runtime/flow-end-codes.js";
@@ -65,9 +66,7 @@ const sideOf = (side: ananta.v1.FlowSide): SideRecord => ({
   bytes: side.bytes,
   firstByteAtMs: timeOf(side.firstByteAtMs),
   lastPacketAtMs: timeOf(side.lastPacketAtMs),
-  repeated: side.repeated,
-  repeatedBytes: side.repeatedBytes,
-  unanswered: side.unanswered,
+  ...pick(side, "repeated", "repeatedBytes", "unanswered"),
   hasClosed: side.closed,
 });
 
@@ -76,12 +75,7 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   inside: tupleOf(wire.inside),
   isOutbound: wire.outbound,
   ...(wire.carried && wire.inside && { carriedAs: formatEnd(wire.inside.source, wire.inside.sourcePort) }),
-  host: wire.host,
-  tenant: wire.tenant,
-  dip: wire.dip,
-  machine: wire.machine,
-  identity: wire.identity,
-  vip: wire.vip,
+  ...pick(wire, "host", "tenant", "dip", "machine", "identity", "vip"),
   mux: wire.mux || wire.muxAddress,
   state: wire.state,
   lifetimeMs: wire.lifetimeMs,
@@ -91,9 +85,7 @@ export const recordOf = (wire: ananta.v1.FlowRecord): FlowRecord => ({
   openedAtMs: timeOf(wire.openedAtMs),
   closedAtMs: timeOf(wire.closedAtMs),
   endedAtMs: timeOf(wire.endedAtMs),
-  idleMs: wire.idleMs,
-  longestPauseMs: wire.longestPauseMs,
-  longestPauseEndAtMs: wire.longestPauseEndAtMs,
+  ...pick(wire, "idleMs", "longestPauseMs", "longestPauseEndAtMs"),
   client: sideOf(wire.client ?? new ananta.v1.FlowSide()),
   server: sideOf(wire.server ?? new ananta.v1.FlowSide()),
   dropped: wire.dropped,

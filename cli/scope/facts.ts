@@ -3,6 +3,7 @@ import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";
 import { nullIf } from "../../lib/core/errors.js";
+import { pick } from "../../lib/core/present.js";
 import { portsText } from "../../lib/core/rule-ports.js";
 import { type HostFindings, type KnownFacts, knownFacts, triedPorts } from "../../lib/objects/member-cause.js";
 import { ananta } from "../../proto/gen/wire.js";
@@ -188,13 +189,9 @@ function memberFacts(
     ...known,
     ...(waits && { isStandby: true }),
     ...((!isBalanced || at < 0) && { ignoresHealth: true }),
-    answered: member.answered,
-    port: member.port,
-    drop: member.drop,
+    ...pick(member, "answered", "port", "drop"),
     ports: member.ports.slice(0, portCount).map(({ port, result }) => ({ port, result })),
-    packetsIn: member.packetsIn,
-    packetsOut: member.packetsOut,
-    dipPackets: member.dipPackets,
+    ...pick(member, "packetsIn", "packetsOut", "dipPackets"),
     probeChanges: member.probeChanges.map(({ ageMs, healthy, reason }) => {
       return { ageMs, healthy, reason };
     }),

@@ -1,4 +1,5 @@
 /** Replicas, MUXes and hosts as tables and documents. */
+import { pick } from "../../lib/core/present.js";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import type { HostRow, MuxRow, ReplicaRow } from "./cluster-rows.js";
 import type { ClusterView } from "./cluster-view.js";
@@ -85,18 +86,10 @@ function replicaListing({ nodeId, address, state, answer, note }: ReplicaRow): L
           ? { error: note }
           : {
               leader: leader === 0 ? null : leader,
-              term: answer.term,
-              commitIndex: answer.commitIndex,
-              appliedIndex: answer.appliedIndex,
-              muxSafeIndex: answer.muxSafeIndex,
-              ageMs: answer.ageMs,
-              pid: answer.pid,
-              version: answer.version,
+              ...pick(answer, "term", "commitIndex", "appliedIndex", "muxSafeIndex", "ageMs", "pid", "version"),
               incarnation: answer.identity?.incarnation ?? 0,
               bootId: answer.identity?.bootId ?? "",
-              digest: answer.digest,
-              notVoting: answer.notVoting,
-              build: answer.build,
+              ...pick(answer, "digest", "notVoting", "build"),
               featureLevelMax: answer.featureLevelMax || 1,
             }),
       },
@@ -142,10 +135,7 @@ function muxListing({ mux, connectedTo }: MuxRow): Listing {
       kind: "Mux",
       metadata: { name: mux.name },
       status: {
-        muxId: mux.muxId,
-        incarnation: mux.incarnation,
-        state: mux.state,
-        address: mux.address,
+        ...pick(mux, "muxId", "incarnation", "state", "address"),
         ...(mux.drain ? { drain: { reason: mux.drain.reason, ageMs: mux.drain.ageMs } } : {}),
         ...(mux.addressIpv6 ? { addressIpv6: mux.addressIpv6 } : {}),
         index: mux.index,
@@ -153,14 +143,7 @@ function muxListing({ mux, connectedTo }: MuxRow): Listing {
         connectedToReplicas: connectedTo,
         // Null: the MUX is connected to no replica that answered.
         counters: mux.counters
-          ? {
-              packets: counters.packets,
-              bytes: counters.bytes,
-              flows: counters.flows,
-              vipsAnnounced: counters.vipsAnnounced,
-              drops: counters.drops,
-              notReady,
-            }
+          ? pick(counters, "packets", "bytes", "flows", "vipsAnnounced", "drops", "notReady")
           : null,
       },
     },

@@ -11,3 +11,7 @@ export function given<const Fields extends Readonly<Record<string, unknown>>>(fi
   }
   return out as Given<Fields>;
 }
+
+/** Returns a plain record with the named fields of `from`, in the order of `names`. */
+export const pick = <From, Name extends keyof From>(from: From, ...names: readonly Name[]): Pick<From, Name> =>
+  Object.fromEntries(names.map((name) => [name, from[name]])) as Pick<From, Name>;

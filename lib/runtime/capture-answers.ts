@@ -1,5 +1,6 @@
 /** Answers the Managers' packet capture requests at a MUX or host (proto/ananta/v1/capture.proto). */
 import { AnantaError } from "../core/errors.js";
+import { pick } from "../core/present.js";
 import type { Capture, CaptureSpec } from "../dataplane/capture/capture.js";
 import type { Captures } from "../dataplane/capture/captures.js";
 import { DROP_REASONS } from "../dataplane/drop-reasons.js";
@@ -53,9 +54,7 @@ function specOf(spec: ananta.v1.CaptureSpec): CaptureSpec {
   const words = (text: string) => addressWords(text) ?? new Int32Array(4);
   const vip = spec.vip;
   return {
-    name: spec.name,
-    about: spec.about,
-    filter: spec.filter,
+    ...pick(spec, "name", "about", "filter"),
     scope: {
       vip: vip === "" ? null : words(vip),
       dipIds: new Set(spec.dipIds),
@@ -70,14 +69,10 @@ function specOf(spec: ananta.v1.CaptureSpec): CaptureSpec {
 }
 
 const stateFor = (capture: Capture, wallMs: number, missed: number): ananta.v1.CaptureState.$Properties => ({
-  name: capture.spec.name,
-  about: capture.spec.about,
-  filter: capture.spec.filter,
+  ...pick(capture.spec, "name", "about", "filter"),
   startedAtMs: Math.floor(wallMs + capture.startedMs),
   endsAtMs: Math.floor(wallMs + capture.endsAtMs),
   ended: capture.end ?? "",
-  packets: capture.packets,
-  bytes: capture.bytes,
-  events: capture.events,
+  ...pick(capture, "packets", "bytes", "events"),
   missed,
 });

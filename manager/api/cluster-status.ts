@@ -3,7 +3,7 @@
  * answers.
  */
 import type { DipId, HostId, LogIndex } from "../../lib/core/brands.js";
-import { given } from "../../lib/core/present.js";
+import { given, pick } from "../../lib/core/present.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { CallContext } from "../../lib/runtime/env.js";
 import type { AgentStreams } from "../projection/agent-streams.js";
@@ -196,9 +196,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
         address: apiAddress,
         raftAddress,
         membership: role,
-        ...(peer === undefined
-          ? {}
-          : { matchIndex: peer.matchIndex, replication: peer.state, stalledMs: wireMs(peer.stalledMs) }),
+        ...(peer && { matchIndex: peer.matchIndex, replication: peer.state, stalledMs: wireMs(peer.stalledMs) }),
         ...(peer?.lastHeardMsAgo === undefined || peer.lastHeardMsAgo === null
           ? {}
           : { heardMsAgo: Math.round(peer.lastHeardMsAgo) }),
@@ -209,11 +207,7 @@ function statusNow(options: ClusterStatusOptions, tenant: string | null): ananta
       const renewedMsAgo = pipeline.isLeading ? pipeline.muxPool.renewedMsAgo(mux) : null;
       const counters = tenant === null ? options.muxStreams.counters(mux) : null;
       return {
-        muxId: mux.muxId,
-        name: mux.name,
-        incarnation: mux.incarnation,
-        state: mux.state,
-        address: mux.address,
+        ...pick(mux, "muxId", "name", "incarnation", "state", "address"),
         ...given({
           addressIpv6: mux.addressIpv6,
           drain: mux.drain === undefined ? undefined : drainOf(mux.drain, state),
@@ -258,9 +252,7 @@ function* hostsNow(
       .slice(0, DIPS_NAMED_MAX)
       .map((dip) => ({ dip: state.dip(dip.dipId)?.address ?? String(dip.dipId), text: withoutPortsText(dip) }));
     yield {
-      hostId: host.hostId,
-      name: host.name,
-      incarnation: host.incarnation,
+      ...pick(host, "hostId", "name", "incarnation"),
       dips: dips.map((dip) => dip?.address ?? ""),
       dipTenants: dips.map((dip) => dip?.tenant ?? ""),
       connectedHere: connected.has(host.hostId),

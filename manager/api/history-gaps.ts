@@ -5,6 +5,7 @@
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { ananta } from "../../proto/gen/wire.js";
+import { pick } from "../../lib/core/present.js";
 import type { Timer } from "../../lib/runtime/env.js";
 import type { ChangeHistory } from "../history/change-history.js";
 import type { Change } from "../history/changes.js";
@@ -100,15 +101,7 @@ const changesIn = (gap: HistoryGap, found: readonly ananta.v1.Change[]): readonl
   found
     .map((change) => ({
       index: change.index as LogIndex,
-      position: change.position,
-      atMs: change.atMs,
-      actor: change.actor,
-      action: change.action,
-      kind: change.kind,
-      tenant: change.tenant,
-      name: change.name,
-      generation: change.generation,
-      reason: change.reason,
+      ...pick(change, "position", "atMs", "actor", "action", "kind", "tenant", "name", "generation", "reason"),
       fields: change.fields.map(({ path, before, after }) => ({ path, before, after })),
       moreFields: change.moreFields,
     }))

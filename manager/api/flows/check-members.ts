@@ -1,5 +1,6 @@
 /** `ananta scope`: asks the hosts of a rule's members what they do with a new flow, and whether its service answers. */
 import { groupBy } from "../../../lib/core/group-by.js";
+import { pick } from "../../../lib/core/present.js";
 import { hasPort } from "../../../lib/core/rule-ports.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { StateMachine } from "../../state/state-machine.js";
@@ -99,14 +100,7 @@ async function askHosts(
       ...name,
       host,
       answered: true,
-      port: answer.port,
-      drop: answer.drop,
-      packetsIn: answer.packetsIn,
-      packetsOut: answer.packetsOut,
-      dipPackets: answer.dipPackets,
-      probeChanges: answer.probeChanges,
-      waiting: answer.waiting,
-      queueFull: answer.queueFull,
+      ...pick(answer, "port", "drop", "packetsIn", "packetsOut", "dipPackets", "probeChanges", "waiting", "queueFull"),
       ports: ports.map((port, at) => ({ port, result: connected[at] ?? "" })),
     };
   });

@@ -6,6 +6,7 @@ import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
+import { pick } from "../../../lib/core/present.js";
 import { checkProtocol } from "../../projection/range-wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { type FlowDecision, type FlowTuple, decideFlow } from "./flow-decision.js";
@@ -85,12 +86,7 @@ async function askMuxes(
       inFlowTable: answer.inFlowTable,
       dip: addressOf(replica, answer),
       ...(replica.state.dip(answer.dipId as DipId)?.member && { carrierId: answer.dipId }),
-      reason: answer.reason,
-      packets: answer.packets,
-      countsAll: answer.countsAll,
-      hasReset: answer.hasReset,
-      resetMsAgo: answer.resetMsAgo,
-      vipPackets: answer.vipPackets,
+      ...pick(answer, "reason", "packets", "countsAll", "hasReset", "resetMsAgo", "vipPackets"),
     });
   return views;
 }

@@ -2,6 +2,7 @@
 import type { DipId } from "../../../lib/core/brands.js";
 import { listed } from "../../../lib/core/listed.js";
 import type { HealthCheckProtocol } from "../../../lib/core/health-check-protocols.js";
+import { pick } from "../../../lib/core/present.js";
 import { type BadVerdict, NOT_CHECKED } from "../../../lib/dataplane/member-facts.js";
 import { memberIdOf, type MuxPoolItem } from "../../../lib/dataplane/mux-items.js";
 import { countOf, failsOpen, passedOver, servingMembers } from "../../../lib/dataplane/serving-members.js";
@@ -68,12 +69,7 @@ export function memberRows(pool: PoolObject, state: StateMachine): readonly (rea
     const all = state.carriers(pool, record.dipId).map(stateAt);
     const best = BEST_FIRST.map((is) => all.find(({ health }) => health === is)).find(Boolean);
     if (best === undefined) return [{ ...withoutHost(noCarrierText(pool, member, state))[0], agentless: true }, null];
-    const carriers = all.map((one) => ({
-      host: one.host,
-      health: one.health,
-      reason: one.reason,
-      serving: one.serving,
-    }));
+    const carriers = all.map((one) => pick(one, "host", "health", "reason", "serving"));
     const via = viaText(all.map((one) => one.host));
     return [
       { dip, ...best, host: via, serving: serving.has(record.dipId), ...epoch, agentless: true, carriers },
