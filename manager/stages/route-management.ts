@@ -34,35 +34,29 @@ interface Wait {
   muxesReadySinceMs: number | null;
 }
 
+interface Options {
+  readonly clock: Clock;
+  readonly state: Pick<StateMachine, "pendingActivation">;
+  /** Returns the index that the host has in force, or 0 if it is unknown. */
+  readonly hostIndex: (host: HostId) => LogIndex;
+  /** Returns the index at which the hosts' views end. */
+  readonly muxSafeIndex: () => LogIndex;
+  readonly activate: (upToIndex: LogIndex) => void;
+}
+
 export class RouteManagement {
-  readonly #clock: Clock;
-  readonly #state: Pick<StateMachine, "pendingActivation">;
-  readonly #hostIndex: (host: HostId) => LogIndex;
-  readonly #muxSafeIndex: () => LogIndex;
-  readonly #activate: (upToIndex: LogIndex) => void;
+  readonly #options: Options;
   #wait: Wait | null = null;
   #asked = 0 as LogIndex;
   #timer: { readonly dueMs: number; readonly timer: Timer } | null = null;
 
-  constructor(options: {
-    readonly clock: Clock;
-    readonly state: Pick<StateMachine, "pendingActivation">;
-    /** Returns the index that the host has in force, or 0 if it is unknown. */
-    readonly hostIndex: (host: HostId) => LogIndex;
-    /** Returns the index at which the hosts' views end. */
-    readonly muxSafeIndex: () => LogIndex;
-    readonly activate: (upToIndex: LogIndex) => void;
-  }) {
-    this.#clock = options.clock;
-    this.#state = options.state;
-    this.#hostIndex = options.hostIndex;
-    this.#muxSafeIndex = options.muxSafeIndex;
-    this.#activate = options.activate;
+  constructor(options: Options) {
+    this.#options = options;
   }
 
   /** Proposes due activations. The leader calls it after applied entries, hosts' acks and advances of muxSafeIndex. */
   consider(): void {
-    const pending = this.#state.pendingActivation();
+    const pending = this.#options.state.pendingActivation();
     if (pending === null) {
       this.stop();
       return;
@@ -97,7 +91,7 @@ export class RouteManagement {
   }: NonNullable<ReturnType<StateMachine["pendingActivation"]>>): LogIndex {
     let known = checkedIndex;
     for (const host of hosts) {
-      const index = this.#hostIndex(host);
+      const index = this.#options.hostIndex(host);
       if (index < known) known = index;
       if (known < fromIndex) break;
     }
@@ -106,9 +100,10 @@ export class RouteManagement {
 
   /** Proposes the activation after the times of (S2) and (S3). */
   #await(upToIndex: LogIndex): void {
-    const nowMs = this.#clock.nowMs();
+    const nowMs = this.#options.clock.nowMs();
     const wait = (this.#wait ??= { upToIndex, sinceMs: nowMs, muxesReadySinceMs: null });
-    if (wait.muxesReadySinceMs === null && this.#muxSafeIndex() >= wait.upToIndex) wait.muxesReadySinceMs = nowMs;
+    if (wait.muxesReadySinceMs === null && this.#options.muxSafeIndex() >= wait.upToIndex)
+      wait.muxesReadySinceMs = nowMs;
     const hostsMs = wait.muxesReadySinceMs === null ? Infinity : wait.muxesReadySinceMs + AGENTS_WAIT_MAX_MS;
     const dueMs = Math.min(hostsMs, wait.sinceMs + MUXES_WAIT_MAX_MS);
     if (nowMs >= dueMs) {
@@ -116,7 +111,7 @@ export class RouteManagement {
       if (this.#asked < upToIndex) this.#await(upToIndex);
     } else if (this.#timer?.dueMs !== dueMs) {
       this.#timer?.timer.cancel();
-      const timer = this.#clock.setTimer(dueMs - nowMs, () => {
+      const timer = this.#options.clock.setTimer(dueMs - nowMs, () => {
         this.#timer = null;
         this.consider();
       });
@@ -131,6 +126,6 @@ export class RouteManagement {
       this.#timer = null;
       this.#wait = null;
     }
-    this.#activate(upToIndex);
+    this.#options.activate(upToIndex);
   }
 }

@@ -96,7 +96,7 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   {
     name: "grant-is-told-before-the-muxes-know",
     file: "manager/stages/snat-management.ts",
-    find: "if (!grantsPorts || result.index <= this.#muxSafeIndex()) {",
+    find: "if (!grantsPorts || result.index <= this.#options.muxSafeIndex()) {",
     replace: "if (!grantsPorts || result.index >= 0) {",
     breaks: "a grant is answered once every live MUX has it in force",
     killers: ["sim", "test/manager/stages/snat-management.test.ts"],
