@@ -1,5 +1,6 @@
 /** Checks items before they enter the tables of a host. */
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
+import type { HostLayout } from "../../../lib/dataplane/layouts.js";
 import { type Addresses, NO_ADDRESS } from "./addresses.js";
 import { parsePrefix } from "./prefix-list.js";
 
@@ -41,3 +42,12 @@ export function isSupported(item: HostItem, addresses: Addresses): boolean {
       return false; // an item of a newer version of the control plane
   }
 }
+
+/** True if tables of this layout have room for `count` items of each kind. */
+export const fitsLayout = (layout: HostLayout, count: (kind: HostItem["kind"]) => number): boolean =>
+  count("dip") <= layout.dips &&
+  count("endpoint") <= layout.endpoints &&
+  count("outbound") <= layout.outbounds &&
+  count("range") <= layout.ranges &&
+  count("mux") <= layout.muxes &&
+  count("internal") <= layout.internalPrefixes;

@@ -36,7 +36,7 @@ import { type OutboundVip, OutboundVips } from "./outbound-vips.js";
 import { PortDips } from "./port-dips.js";
 import { PrefixList } from "./prefix-list.js";
 import { SecurityGroups } from "./security-groups.js";
-import { isSupported } from "./supported-items.js";
+import { fitsLayout, isSupported } from "./supported-items.js";
 import { SlotOwners } from "./slot-owners.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 
@@ -264,7 +264,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
   apply(delta: TableDelta<HostItem, HostChange>, index: LogIndex): ApplyResult {
     const steps = this.#store.plan(delta);
     if (!steps.every((step) => step.after === null || isSupported(step.after, this.addresses))) return "unsupported";
-    if (!this.#fits(steps)) return "full";
+    if (!fitsLayout(this.#layout, (kind) => this.#store.countAfter(kind, steps))) return "full";
     this.beforeChange();
     this.#announceGone(steps);
     if (touches(steps, SELECTION_KINDS)) this.selectionVersion++;
@@ -307,18 +307,6 @@ export class HostTables implements Tables<HostItem, HostChange> {
     this.selectionVersion++;
     this.#generation++;
     if (closed.length > 0) this.#onGone({ dipSlots: NONE, movedSlots: NONE, ranges: NONE, ended: [], closed });
-  }
-
-  #fits(steps: readonly PlanStep<HostItem>[]): boolean {
-    const count = (kind: HostItem["kind"]): number => this.#store.countAfter(kind, steps);
-    return (
-      count("dip") <= this.#layout.dips &&
-      count("endpoint") <= this.#layout.endpoints &&
-      count("outbound") <= this.#layout.outbounds &&
-      count("range") <= this.#layout.ranges &&
-      count("mux") <= this.#layout.muxes &&
-      count("internal") <= this.#layout.internalPrefixes
-    );
   }
 
   #announceGone(steps: readonly PlanStep<HostItem>[]): void {
