@@ -9,6 +9,7 @@
 import type { Clock } from "../../lib/runtime/env.js";
 import type { Executor } from "../seda/executor.js";
 import { Stage } from "../seda/stage.js";
+import type { QueueName } from "../state/commands/commands.js";
 import type { StateMachine } from "../state/state-machine.js";
 import {
   HOST_AGENT_MANAGEMENT,
@@ -32,6 +33,18 @@ export type Stages = {
   readonly hostAgentManagement: Stage<"health" | "register", QueuedSubmission>;
   readonly muxPoolManagement: Stage<"membership" | "housekeeping", QueuedSubmission>;
 };
+
+/** Stage that has each queue. Changes of the configuration enter at the first of their two stages. */
+export const STAGE_OF = {
+  configuration: "vipValidation",
+  activate: "routeManagement",
+  allocate: "snatManagement",
+  release: "snatManagement",
+  health: "hostAgentManagement",
+  register: "hostAgentManagement",
+  membership: "muxPoolManagement",
+  housekeeping: "muxPoolManagement",
+} as const satisfies Record<QueueName, keyof Stages>;
 
 export function createStages(parts: {
   readonly clock: Clock;

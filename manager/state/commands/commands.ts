@@ -27,47 +27,45 @@ import type { Origin } from "../sessions.js";
 import type { ValueOf } from "./command-fields.js";
 import { commandTable } from "./command-table.js";
 
-export const COMMANDS = commandTable([
-  BOOTSTRAP,
-  RAISE_LEVEL,
-  START_REPLICA,
-  RECORD_ACTION,
-  TICK,
-  BEGIN_EPOCH,
-  CHANGE_SERVERS,
-  APPLY_OBJECTS,
-  DELETE_OBJECTS,
-  ACTIVATE,
-  WITHDRAW_VIP,
-  RESTORE_VIP,
-  REPORT_ENDPOINTS,
-  REGISTER_HOST,
-  CHANGE_DIPS,
-  REPORT_HEALTH,
-  SWITCH_POOL,
-  END_HANDOVER,
-  REPORT_RUNS,
-  ADOPT_TERM,
-  EXPIRE_HOSTS,
-  RENEW_HOSTS,
-  DRAIN_HOST,
-  UNDRAIN_HOST,
-  FENCE_HOST,
-  REMOVE_HOST,
-  REMOVE_MUX,
-  JOIN_MUX,
-  LEAVE_MUX,
-  LOSE_MUX,
-  DRAIN_MUX,
-  UNDRAIN_MUX,
-  DECLARE_NETWORKS,
-  REPORT_UNROUTED,
-  REPORT_ROUTES,
-  DECLARE_SERVER,
-  ALLOCATE_SNAT,
-  RELEASE_SNAT,
-  RECLAIM_RANGES,
-]);
+/** All commands, by the queue in which they wait at the leader (`manager/stages/policy.ts`). */
+const ROWS = {
+  configuration: [APPLY_OBJECTS, DELETE_OBJECTS],
+  activate: [ACTIVATE, WITHDRAW_VIP, RESTORE_VIP, SWITCH_POOL, END_HANDOVER, RECLAIM_RANGES],
+  allocate: [ALLOCATE_SNAT],
+  release: [RELEASE_SNAT],
+  health: [
+    REPORT_HEALTH,
+    REPORT_RUNS,
+    ADOPT_TERM,
+    REPORT_ENDPOINTS,
+    REPORT_ROUTES,
+    DECLARE_SERVER,
+    EXPIRE_HOSTS,
+    RENEW_HOSTS,
+  ],
+  register: [REGISTER_HOST, CHANGE_DIPS, REPORT_UNROUTED, DRAIN_HOST, UNDRAIN_HOST, FENCE_HOST, REMOVE_HOST],
+  membership: [
+    RAISE_LEVEL,
+    BEGIN_EPOCH,
+    JOIN_MUX,
+    LEAVE_MUX,
+    LOSE_MUX,
+    DRAIN_MUX,
+    UNDRAIN_MUX,
+    REMOVE_MUX,
+    DECLARE_NETWORKS,
+  ],
+  housekeeping: [BOOTSTRAP, START_REPLICA, CHANGE_SERVERS, RECORD_ACTION, TICK],
+};
+
+export type QueueName = keyof typeof ROWS;
+
+export const COMMANDS = commandTable(Object.values(ROWS).flat());
+
+/** Queue of each kind of command. */
+export const QUEUE_OF = Object.fromEntries(
+  Object.entries(ROWS).flatMap(([queue, rows]) => rows.map(({ kind }) => [kind, queue])),
+) as Readonly<Record<Command["kind"], QueueName>>;
 
 export type Command = ValueOf<typeof COMMANDS>;
 
