@@ -1,6 +1,8 @@
 /** Facts about the members of a pool, from which `serving-members.ts` decides which get new flows. */
 import type { DipId, PoolId } from "../core/brands.js";
+import type { ValuesOf } from "../core/field-values.js";
 import { LEASE_MS } from "../core/lease-time.js";
+import * as field from "./item-fields.js";
 
 /**
  * Results of a member's health check. Their positions, counted from 1, are their numbers in messages.
@@ -31,17 +33,31 @@ export const verdictOfNumber = (number: number): HealthVerdict | null => VERDICT
 export const ORDERS = ["up", "down", "drain", "drained"] as const;
 export type MemberOrder = (typeof ORDERS)[number];
 
-export interface MemberFacts {
+const BAD_VERDICT: field.Field<BadVerdict | undefined, number> = {
+  read(number) {
+    const verdict = verdictOfNumber(number) ?? "passing";
+    return verdict === "passing" ? undefined : verdict;
+  },
+  write: verdictNumber,
+};
+
+const ORDER: field.Field<MemberOrder | undefined, number> = {
+  read: (number) => (number === 0 ? undefined : ORDERS[number - 1]),
+  write: (order: MemberOrder) => ORDERS.indexOf(order) + 1,
+};
+
+export type MemberFacts = ValuesOf<typeof MEMBER_FACTS>;
+export const MEMBER_FACTS = {
   /** Absent: the member's health checks succeed, it has none, or `order` overrides them. */
-  readonly verdict?: BadVerdict;
-  readonly order?: MemberOrder;
+  verdict: BAD_VERDICT,
+  order: ORDER,
   /** The member's host does not answer. */
-  readonly silent?: true;
+  silent: field.only(true),
   /** The member's host has no route to the clients of one of the pool's VIPs. */
-  readonly unrouted?: true;
+  unrouted: field.only(true),
   /** Position in the failover order, from 1. For pools with one active member, and backups that serve one at a time. */
-  readonly rank?: number;
-}
+  rank: field.unlessEmpty(field.number),
+};
 
 /** The time in which one member of a pool is the active one. Each change of the member increments the epoch. */
 export interface ActiveTerm {

@@ -4,26 +4,30 @@
  */
 import type { AddressFamily } from "../core/address.js";
 import type { IpAddress } from "../core/brands.js";
+import type { ValueOf } from "../core/field-values.js";
+import * as field from "./item-fields.js";
 
 /** How one MUX announces a VIP. */
-export interface Place {
-  readonly mux: string;
+export type Place = ValueOf<typeof PLACE>;
+const PLACE = field.record({
+  mux: field.text,
   /** True: the MUX answers ARP and neighbour discovery on one interface. False: it uses its setting `routes`. */
-  readonly layer2: boolean;
+  layer2: field.flag,
   /** Interfaces at which the VIP's packets arrive. Empty: `io.interface`. */
-  readonly interfaces: readonly string[];
+  interfaces: field.texts,
   /** BGP routers that get the route. Empty: all. */
-  readonly routers: readonly string[];
-}
+  routers: field.texts,
+});
 
-export interface Placement {
+export type Placement = ValueOf<typeof PLACEMENT>;
+export const PLACEMENT = field.record({
   /** The MUXes that may announce the VIP, live or not. */
-  readonly places: readonly Place[];
+  places: field.list(PLACE),
   /** BGP communities besides those of the MUX's settings. */
-  readonly communities: readonly string[];
+  communities: field.texts,
   /** True for a layer-2 VIP outside the subnets of its interfaces. A router needs a route to it. */
-  readonly offSubnet: boolean;
-}
+  offSubnet: field.flag,
+});
 
 export interface MuxInterface {
   readonly name: string;

@@ -1,12 +1,18 @@
-/** Encoding of a host's items: both ends must have the same values, or their digests differ. */
+/** Encoding of items: both ends must have the same values, or their digests differ. */
 import { expect, test } from "vitest";
 import type { DipId, IpAddress, LogIndex, MuxId, PoolId, VipId } from "../../lib/core/brands.js";
-import { digestOf } from "../../lib/dataplane/digest.js";
+import { hex } from "../../lib/core/hex.js";
+import { digestOf, formatDigest } from "../../lib/dataplane/digest.js";
 import { type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
+import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { viewUpdate } from "../../manager/projection/update-messages.js";
+import { MESSAGES } from "../../proto/gen/shapes.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { HOST_ITEMS as CODEC } from "../../lib/runtime/projection/host-item-codec.js";
+import type { ItemCodec } from "../../lib/runtime/projection/item-codec.js";
+import { MUX_ITEMS } from "../../lib/runtime/projection/mux-item-codec.js";
 import { decoded } from "../kit/decoded.js";
+import { HOST_SAMPLES, MUX_SAMPLES } from "./item-samples.js";
 
 const at = { clusterEpoch: 1, index: 5 as LogIndex, digest: "0123456789abcdef" };
 const vipId = 3 as VipId;
@@ -103,9 +109,70 @@ test.each([{ destinations: ["0.0.0.0/0"] }, { except: ["10.0.0.0/8"] }, { priori
   },
 );
 
-test("an unknown value ends the stream with a reason", () => {
-  const update = {
-    hostItems: [{ endpoint: { vipId: 1, vip: "198.51.100.1", protocol: 6, dipId: 1, hairpin: "moon" } }],
+const SAMPLES = [
+  ...MUX_SAMPLES.map((item) => ({ item, codec: MUX_ITEMS as ItemCodec<MuxItem | HostItem>, type: "MuxItem" })),
+  ...HOST_SAMPLES.map((item) => ({ item, codec: CODEC as ItemCodec<MuxItem | HostItem>, type: "HostItem" })),
+].map((sample) => ({ ...sample, update: decoded(ananta.v1.ProjectionUpdate, sample.codec.encode({}, [sample.item])) }));
+
+test("each kind of item arrives as it was sent, with all of its fields and with the fewest", () => {
+  for (const { item, codec, update } of SAMPLES) expect(codec.decode(update).upserts).toStrictEqual([item]);
+});
+
+test("keys, digests and bytes of items are those that released receivers expect", async () => {
+  const lines = SAMPLES.map(({ item, codec, type, update }) => {
+    const bytes = hex(ananta.v1.ProjectionUpdate.encode(update).finish());
+    return `${type} ${codec.key(item)} ${formatDigest(digestOf(codec.key(item), item))} ${bytes}\n`;
+  });
+  await expect(lines.join("")).toMatchFileSnapshot("golden-items.txt");
+});
+
+test("each field of the items' messages is set by an item", () => {
+  const fields = new Set<string>();
+  const set = new Set<string>();
+  const visit = (type: string, message: object): void => {
+    for (const { name, type: inner } of MESSAGES[type]?.fields ?? []) {
+      fields.add(`${type}.${name}`);
+      if (!Object.hasOwn(message, name)) continue;
+      for (const value of [(message as Record<string, unknown>)[name]].flat()) {
+        set.add(`${type}.${name}`);
+        visit(inner, value as object);
+      }
+    }
   };
-  expect(() => CODEC.decode(decoded(ananta.v1.ProjectionUpdate, update))).toThrow('"moon" is not known');
+  for (const { type, update } of SAMPLES) for (const one of [...update.muxItems, ...update.hostItems]) visit(type, one);
+  expect(fields.size).toBeGreaterThan(200);
+  expect([...fields].filter((name) => !set.has(name))).toEqual([]);
+});
+
+test("a host does not get the key of the MUXes", () => {
+  const site = { kind: "site", hashKey: new Uint8Array(8), muxKey: new Uint8Array(16) } as const;
+  const [sent] = decoded(ananta.v1.ProjectionUpdate, CODEC.encode({}, [site])).hostItems;
+  expect(sent?.site?.muxKey).toHaveLength(0);
+});
+
+const endpoint = { vipId, vip, protocol: 6, dipId };
+
+test.each<[string, ananta.v1.HostItem.$Properties]>([
+  ['"moon" is not known; this agent is too old for its Managers', { endpoint: { ...endpoint, hairpin: "moon" } }],
+  ["ids count from 1", { endpoint: { ...endpoint, dipId: 0 } }],
+  ['"moon" is not an IP address', { range: { ...endpoint, vip: "moon" } }],
+  ["65536 is no port", { endpoint: { ...endpoint, endPort: 65_536 } }],
+  [
+    "a table has 1 to max_members members of weight above 0",
+    { table: { poolId, maxMembers: 1, members: [{ dipId }] } },
+  ],
+  ["the kind of an item is not known", { gate: { poolId, dipId } }],
+  ["the kind of an item is not known", {}],
+])("an invalid item ends an agent's stream with a reason: %s", (reason, item) => {
+  const update = decoded(ananta.v1.ProjectionUpdate, { hostItems: [item] });
+  expect(() => CODEC.decode(update)).toThrow(`host_items: ${reason}`);
+});
+
+test.each<[string, ananta.v1.MuxItem.$Properties]>([
+  ["protocol 0 has no ports", { rule: { vipId, poolId, port: 80 } }],
+  ["distribution 3 is not known; this MUX is too old", { rule: { vipId, poolId, distribution: 3 } }],
+  ["member state 4 is not known", { pool: { poolId, members: [{ dipId, state: 4 }] } }],
+])("an invalid item ends a MUX's stream with a reason: %s", (reason, item) => {
+  const update = decoded(ananta.v1.ProjectionUpdate, { muxItems: [item] });
+  expect(() => MUX_ITEMS.decode(update)).toThrow(`mux_items: ${reason}`);
 });

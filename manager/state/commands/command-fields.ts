@@ -9,6 +9,7 @@ import { parseIpAddress } from "../../../lib/core/address.js";
 import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { FEATURE_LEVEL_FIRST, needsLevel } from "../../../lib/core/feature-level.js";
+import type { ValueOf, ValuesOf } from "../../../lib/core/field-values.js";
 
 /** Codec of one value. `name`: the field's name, for messages. `level`: the feature level of the log entry. */
 export interface Field<Value = unknown> {
@@ -24,17 +25,7 @@ export interface Field<Value = unknown> {
 
 export type Fields = Readonly<Record<string, Field>>;
 
-export type ValueOf<Of extends Field> = ReturnType<Of["read"]>;
-
-/** Object with the values of the fields. Those that can be undefined are optional. */
-export type ValuesOf<Of extends Fields> = {
-  readonly [Name in keyof Of as undefined extends ValueOf<Of[Name]> ? never : Name]: ValueOf<Of[Name]>;
-} & {
-  readonly [Name in keyof Of as undefined extends ValueOf<Of[Name]> ? Name : never]?: Exclude<
-    ValueOf<Of[Name]>,
-    undefined
-  >;
-};
+export type { ValueOf, ValuesOf };
 
 export function malformed(what: string): never {
   throw new AnantaError("INVALID_ARGUMENT", `malformed command batch: ${what}`);
