@@ -10,6 +10,7 @@
 import { crc32 } from "node:zlib";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Disk, DiskFile, Log } from "../../lib/runtime/env.js";
+import type { AgentDataplane } from "../dataplane/agent-dataplane.js";
 import type { ChangedPart } from "../dataplane/flows/flow-copy.js";
 
 /** Pause in ms before a failed write is repeated. */
@@ -26,6 +27,25 @@ export interface CopiedFlows {
   inherit(copy: Uint8Array, seed: number): void;
   /** Returns a part that has changed, or null. `isLast`: the process ends. */
   changes(nowMs: number, isLast: boolean): ChangedPart | null;
+}
+
+/** Returns the copies that an agent keeps: of its open flows, and of ended ones if it has records. */
+export function copiesOf(dataplane: AgentDataplane, { flowRecords }: { readonly flowRecords: number }): CopiedFlows[] {
+  const open: CopiedFlows = {
+    file: "flows",
+    format: 1,
+    loss: "some open flows may end when the agent restarts",
+    inherit: (bytes, seed) => dataplane.inheritFlows(bytes, seed),
+    changes: (nowMs, isLast) => dataplane.copyFlows(nowMs, isLast),
+  };
+  const ended: CopiedFlows = {
+    file: "ended-flows",
+    format: 1,
+    loss: "records of ended flows are lost when the agent restarts",
+    inherit: (bytes, seed) => dataplane.records.inherit(bytes, seed),
+    changes: () => dataplane.records.changes(),
+  };
+  return flowRecords > 0 ? [open, ended] : [open];
 }
 
 export class KeptFlows {
