@@ -5,7 +5,7 @@ import { commandStarter, hostCommandStarter, type HostCommands, type StartHostCo
 import { type FindLogin, loginFinder } from "./logins.js";
 import type { StartCommand } from "./check-runner.js";
 
-type Defined = Pick<AgentConfig, "probeCommands" | "memberCommands" | "probeLogins">;
+type Defined = Partial<Pick<AgentConfig, "probeCommands" | "memberCommands" | "probeLogins">>;
 
 export interface HostSettings {
   /** Returns the currently configured commands and logins. Default: the settings at startup. */

@@ -11,6 +11,8 @@ import { scanJson } from "../core/json-text.js";
 import { nearest } from "../core/nearest.js";
 import { parseHostPort } from "./node/address.js";
 
+export const integer = (min: number, max: number) => z.number().int().min(min).max(max);
+
 /** Text "host:port", with IPv6 in brackets. */
 export const hostPort = z.string().refine((text) => hostOf(text) !== null, "is not an address of the form host:port");
 
@@ -38,6 +40,22 @@ export function derived<Setting extends z.ZodType>(setting: Setting, text: strin
 }
 
 export const derivedDefaultOf = (setting: z.core.$ZodType): string | undefined => DERIVED_DEFAULTS.get(setting);
+
+/** Type of the values that a schema has accepted, with its defaults. */
+export type Checked<Schema extends z.ZodType> = DeepReadonly<z.output<Schema>>;
+type DeepReadonly<Value> = Value extends string ? Value : { readonly [Key in keyof Value]: DeepReadonly<Value[Key]> };
+
+/** Values from which defaults make a `Config`. The `Needed` fields have none. `Groups` may be given in part. */
+export type Options<Config, Needed extends keyof Config, Groups extends keyof Config = never> = Pick<Config, Needed> &
+  Partial<Omit<Config, Groups>> & { readonly [Group in Groups]?: Partial<Config[Group]> };
+
+type Defaults<Shape> = { [Key in keyof Shape as Shape[Key] extends z.ZodDefault ? Key : never]: z.output<Shape[Key]> };
+
+/** Returns the defaults of those settings that have one. */
+export function defaultsOf<Shape extends z.ZodRawShape>({ shape }: z.ZodObject<Shape>): Defaults<Shape> {
+  const rows = Object.entries(shape).filter(([, setting]) => setting instanceof z.ZodDefault);
+  return Object.fromEntries(rows.map(([key, setting]) => [key, z.parse(setting, undefined)])) as Defaults<Shape>;
+}
 
 export interface SettingsSource {
   /** Arguments after the program name: `--config FILE`, `--key value`, `--key=value`. */

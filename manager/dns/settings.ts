@@ -1,8 +1,7 @@
 /** Setting `dns` of a Manager: the zones of its DNS server (docs/reference/dns.md). */
 import { z } from "zod";
-import type { IpAddress } from "../../lib/core/brands.js";
 import { ipAddress } from "../../lib/runtime/setting-parts.js";
-import { hostPort } from "../../lib/runtime/settings.js";
+import { type Checked, hostPort, integer } from "../../lib/runtime/settings.js";
 import { canonicalName, isWithin } from "../../lib/documents/dns-name.js";
 import type { DnsConfig, Zone } from "./zone.js";
 
@@ -20,6 +19,7 @@ const domainName = z.string().transform((text, context) => {
   return z.NEVER;
 });
 
+/** Name of the zone, at most 125 characters. */
 const zone = domainName.refine((name) => name.length <= ZONE_MAX, `is longer than ${ZONE_MAX} characters`);
 
 const isEmail = (text: string): boolean => {
@@ -27,15 +27,18 @@ const isEmail = (text: string): boolean => {
   return canonicalName(host) !== null;
 };
 
-const nameServers = z
-  .array(z.strictObject({ name: domainName, addresses: z.array(ipAddress).max(4).default([]) }))
-  .min(1)
-  .max(NAME_SERVERS_MAX);
+const nameServer = z.strictObject({
+  /** Domain name of the name server. */
+  name: domainName,
+  /** Addresses of the name server, if its name lies in the zone. */
+  addresses: z.array(ipAddress).max(4).default([]),
+});
 
-interface ZoneSettings {
-  readonly zone: string;
-  readonly nameServers: readonly { readonly name: string; readonly addresses: readonly IpAddress[] }[];
-}
+/** Name servers of the zone. The first one is the zone's primary in the SOA record. */
+const nameServers = z.array(nameServer).min(1).max(NAME_SERVERS_MAX);
+
+const globalZone = z.strictObject({ zone, nameServers });
+type ZoneSettings = Checked<typeof globalZone>;
 
 /** Adds a problem for each name server with missing or useless addresses. */
 function checkNameServers({ zone: name, nameServers: servers }: ZoneSettings, context: z.RefinementCtx): void {
@@ -51,14 +54,21 @@ function checkNameServers({ zone: name, nameServers: servers }: ZoneSettings, co
 
 export const dnsSettings = z
   .strictObject({
+    /** Addresses "IP:port" for UDP and TCP. */
     listen: z.array(hostPort).min(1).max(8),
+    /** Zone with the names of the site's VIPs, at most 125 characters. */
     zone,
     nameServers,
+    /** Email address of the people responsible. Default: hostmaster@ZONE. */
     contact: z.string().refine(isEmail, "is not an email address").optional(),
-    ttlSeconds: z.number().int().min(0).max(DAY_SECONDS).default(60),
-    negativeTtlSeconds: z.number().int().min(0).max(DAY_SECONDS).default(300),
-    responsesPerSecond: z.number().int().min(0).max(1_000_000).default(200),
-    global: z.strictObject({ zone, nameServers }).superRefine(checkNameServers).optional(),
+    /** Time for which resolvers may keep the address of a VIP. */
+    ttlSeconds: integer(0, DAY_SECONDS).default(60),
+    /** Maximum time for which resolvers may remember that something does not exist. */
+    negativeTtlSeconds: integer(0, DAY_SECONDS).default(300),
+    /** Maximum number of UDP responses to one network; 0: no limit. */
+    responsesPerSecond: integer(0, 1_000_000).default(200),
+    /** Zone that several regions share. */
+    global: globalZone.superRefine(checkNameServers).optional(),
   })
   .superRefine((settings, context) => {
     checkNameServers(settings, context);
@@ -68,7 +78,7 @@ export const dnsSettings = z
     context.addIssue({ code: "custom", path: ["global", "zone"], message });
   });
 
-export type DnsSettings = z.infer<typeof dnsSettings>;
+export type DnsSettings = Checked<typeof dnsSettings>;
 
 export function dnsConfigOf(settings: DnsSettings): DnsConfig {
   const { listen, ttlSeconds, responsesPerSecond, negativeTtlSeconds, global } = settings;

@@ -1,35 +1,60 @@
-/** docs/reference/settings.md lists each setting of a process, and no others. */
-import { readFileSync } from "node:fs";
-import { resolve } from "node:path";
-import { describe, expect, test } from "vitest";
-import { type z } from "zod";
+/** docs/reference/settings.md and the chart agree with the schemas. With `-u`, this test writes the page's tables. */
+import { expect, test } from "vitest";
 import { agentSettings } from "../../agent/settings.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
+import { read } from "./repository.js";
+import { type Row, rowsOf } from "./setting-rows.js";
 
-const page = readFileSync(resolve(import.meta.dirname, "../../docs/reference/settings.md"), "utf8");
-const documented = new Set([...page.matchAll(/`([A-Za-z][A-Za-z0-9]*)/g)].map(([, name = ""]) => name));
+const PAGE = "docs/reference/settings.md";
 
-/** Names of all settings in a schema. The times of `timings` are listed only in the sources. */
-function namesIn(schema: z.core.$ZodType): readonly string[] {
-  const { def } = (schema as z.core.$ZodTypes)._zod;
-  switch (def.type) {
-    case "object":
-      return Object.entries(def.shape).flatMap(([name, inner]) =>
-        name === "timings" ? [name] : [name, ...namesIn(inner)],
-      );
-    case "union":
-      return def.options.flatMap(namesIn);
-    case "array":
-      return namesIn(def.element);
-    case "default":
-    case "optional":
-    case "nullable":
-      return namesIn(def.innerType);
-    default:
-      return [];
-  }
-}
+const manager = rowsOf(managerSettings, "managerSettings", ["manager/dns/settings.ts", "manager/config.ts"]);
+const mux = rowsOf(muxSettings, "muxSettings", ["mux/config.ts"]);
+const agent = rowsOf(agentSettings, "agentSettings", ["agent/config.ts"]);
+
+const isCommon = (row: Row): boolean =>
+  [manager, mux, agent].every((rows) => rows.some(({ name, meaning }) => name === row.name && meaning === row.meaning));
+const fieldsOf = (rows: readonly Row[], name: string): readonly Row[] => rows.find((row) => row.name === name)!.fields;
+/** Returns a process's own settings, without the fields of those that have a table of their own. */
+const own = (rows: readonly Row[], apart: readonly string[]): readonly Row[] =>
+  rows.filter((row) => !isCommon(row)).map((row) => (apart.includes(row.name) ? { ...row, fields: [] } : row));
+
+/** Rows of each table of the page, by the first cell of its header. */
+const TABLES: Readonly<Record<string, readonly Row[]>> = {
+  "all processes": mux.filter(isCommon),
+  Manager: own(manager, ["dns"]),
+  "`dns`": fieldsOf(manager, "dns"),
+  MUX: own(mux, ["io", "routes"]),
+  "`routes`": fieldsOf(mux, "routes"),
+  "Host Agent": own(agent, ["io", "dips", "discovery", "memberCommands"]),
+  "`dips`": fieldsOf(agent, "dips"),
+  "`discovery`": fieldsOf(agent, "discovery"),
+  "`io` of a MUX": fieldsOf(mux, "io"),
+  "`io` of a Host Agent": fieldsOf(agent, "io"),
+};
+
+const linesOf = (rows: readonly Row[], prefix = ""): readonly string[] =>
+  rows.flatMap(({ name, meaning, values, fallback, fields, separator }) => [
+    `| \`${prefix}${name}\` | ${meaning} | ${values} | ${fallback} |`,
+    ...linesOf(fields, `${prefix}${name}${separator}`),
+  ]);
+
+test("each setting has a comment", () => {
+  const uncommented = (rows: readonly Row[]): readonly string[] =>
+    rows.flatMap(({ name, meaning, fields }) => [...(meaning === "" ? [name] : []), ...uncommented(fields)]);
+  expect([manager, mux, agent].flatMap(uncommented)).toEqual([]);
+});
+
+test(`the tables of ${PAGE} are up to date`, async () => {
+  const titles: string[] = [];
+  const page = read(PAGE).replace(/^\| (.+?) \|.*\n(?:\|.*\n)*/gm, (_table, title: string) => {
+    titles.push(title);
+    const header = [`| ${title} | meaning | values | default |`, "|---|---|---|---|"];
+    return [...header, ...linesOf(TABLES[title] ?? []), ""].join("\n");
+  });
+  expect(titles).toEqual(Object.keys(TABLES));
+  await expect(page).toMatchFileSnapshot(`../../${PAGE}`);
+});
 
 interface ChartSchema {
   readonly properties?: Readonly<Record<string, ChartSchema>>;
@@ -37,28 +62,8 @@ interface ChartSchema {
   readonly items?: ChartSchema;
 }
 
-const processes = { Manager: managerSettings, MUX: muxSettings, "Host Agent": agentSettings };
-
-describe("docs/reference/settings.md", () => {
-  test.each(Object.entries(processes))("lists every setting of a %s", (_process, schema) => {
-    const names = namesIn(schema);
-    expect(names.length).toBeGreaterThan(10);
-    expect(names.filter((name) => !documented.has(name))).toEqual([]);
-  });
-
-  test("lists no setting that does not exist", () => {
-    const names = new Set(Object.values(processes).flatMap(namesIn));
-    const rows = page.split("\n").filter((line) => line.startsWith("| `"));
-    const listed = rows.flatMap((row) =>
-      [...(row.split("|")[1] ?? "").matchAll(/`([A-Za-z0-9]+)/g)].map(([, name = ""]) => name),
-    );
-    expect(listed.length).toBeGreaterThan(40);
-    expect(listed.filter((name) => !names.has(name))).toEqual([]);
-  });
-});
-
 test("the chart's schema admits exactly the keys of a MUX's routes, and a Secret for each password", () => {
-  const text = readFileSync(resolve(import.meta.dirname, "../../kubernetes/chart/values.schema.json"), "utf8");
+  const text = read("kubernetes/chart/values.schema.json");
   const { routes } = (JSON.parse(text) as ChartSchema).properties!.mux!.properties!;
   const keysOf = ({ properties = {}, patternProperties = {} }: ChartSchema): readonly string[] => [
     ...Object.keys(properties),

@@ -1,9 +1,6 @@
 /**
  * Settings and files of mutual TLS, the same for Managers, MUXes, Host Agents, `ananta` and `ananta/client`.
  *
- *     tls            off: plain text. both: TLS, and plain text with peers that do not speak TLS. required: only TLS
- *     certificates   folder with the three files; each has also a setting for a path of its own
- *
  *     node.crt   certificateFile   PEM: own certificate, then intermediate CAs if there are any
  *     node.key   keyFile           PEM: its private key, not encrypted, readable by the process's user only (mode 0600)
  *     ca.crt     caFile            PEM: certificates of all trusted CAs, one or more
@@ -23,23 +20,24 @@ export type TlsMode = (typeof TLS_MODES)[number];
 
 /** Schema parts for the settings of a process. */
 export const tlsSettings = {
+  /** [TLS](security.md). off: plain text. both: TLS, and plain text with peers that lack it. required: only TLS. */
   tls: z.enum(TLS_MODES).default("off"),
+  /** Folder with the certificate `node.crt`, its key `node.key`, and the CAs `ca.crt`. */
   certificates: z.string().min(1).optional(),
+  /** Path of the certificate. Default: `node.crt` in `certificates`. */
   certificateFile: z.string().min(1).optional(),
+  /** Path of the certificate's key. Default: `node.key` in `certificates`. */
   keyFile: z.string().min(1).optional(),
+  /** Path of the CAs. Default: `ca.crt` in `certificates`. */
   caFile: z.string().min(1).optional(),
-  serverFolder: z.string().min(1).optional(),
+  /**
+   * Folder of a server that has [joined a site](security.md#servers-that-join). The process renews the certificates in
+   * it, and remembers the Managers there. `ananta init` and `ananta join` set it.
+   */
+  serverFolder: z.string().min(1).optional(), // see ../enrolment/server-folder.ts
 };
 
-export interface TlsSettings {
-  readonly tls: TlsMode;
-  readonly certificates?: string | undefined;
-  readonly certificateFile?: string | undefined;
-  readonly keyFile?: string | undefined;
-  readonly caFile?: string | undefined;
-  /** Folder of a server that has joined a site (`../enrolment/server-folder.ts`). Its certificates renew themselves. */
-  readonly serverFolder?: string | undefined;
-}
+export type TlsSettings = Readonly<z.output<z.ZodObject<typeof tlsSettings>>>;
 
 /**
  * True if a process may listen beyond loopback. With `tls: required`, gRPC is safe there; messages between MUXes are
