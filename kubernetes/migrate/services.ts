@@ -1,15 +1,13 @@
 /** [pure] Predicts each Service's addresses and condition with the given pools, using the controller's own code. */
 import { z } from "zod";
 import { FAMILIES } from "../egress/policy.js";
-import { groupBy } from "../../lib/core/group-by.js";
 import { listed } from "../../lib/core/listed.js";
 import type { AddressFamily } from "../../lib/core/address.js";
+import { assignAddresses, type Assignment, sharedWithoutKey } from "../reconcile/shared-vips.js";
 import type { AddressPools } from "../translate/address-pools.js";
 import { translate } from "../translate/frontend.js";
-import { groupOf, type Owner } from "../translate/owner.js";
-import type { Problem } from "../translate/placement.js";
+import type { Owner } from "../translate/owner.js";
 import { type RawService, readService, type Service } from "../translate/resources.js";
-import { joinGroups } from "../translate/sharing.js";
 import { type Outcome, reportOf } from "../translate/status.js";
 import { checked, type Document, ofKind, scalar } from "./documents.js";
 import { asksForDhcp } from "./kube-vip-pools.js";
@@ -70,43 +68,36 @@ export function assess(services: readonly Service[], pools: AddressPools): reado
 
 /** Returns the outcomes by Service key. The address is null if it would not be served, and "" for a new one. */
 function outcomesIn(family: AddressFamily, all: readonly Service[], pools: AddressPools): ReadonlyMap<string, Outcome> {
-  const ofFamily = all.filter(({ families }) => families.includes(family));
-  const groups = [...groupBy(ofFamily, (service) => groupOf(OWNER, service))];
-  const sharers = joinGroups(
-    groups.map(([name, services]) => ({ name, services, address: undefined })),
-    family,
-    pools,
-  );
-  const frontends = sharers.map(({ services }) => ({ services, ...frontendOf(services, family, pools) }));
-  const holders = new Map<string, string>();
-  const outcomes = new Map<string, Outcome>();
+  const services = all.filter(({ families }) => families.includes(family));
+  const input = { owner: OWNER, family, services, pools, vips: [], hasVip: () => false, releasedBy: () => [] };
+  const assignments = assignAddresses(input);
   // As in `reconcile/allocation`, addresses that are in a status come first.
-  for (const { services, attempts, served, problems } of frontends.sort((a, b) => rankOf(a) - rankOf(b))) {
-    const address = attempts[0]?.objects.at(-1)?.vip?.address ?? null;
-    const holder = address ? holders.get(address) : undefined;
-    const message = `Service ${holder ?? ""} has ${address ?? ""}, too; give both the same ananta/sharing-key`;
-    const taken: Problem | null = holder === undefined ? null : { reason: "Refused", message };
-    if (address && holder === undefined) holders.set(address, [...served.keys()][0] ?? "");
-    for (const { key } of services) {
-      const own = served.has(key) && taken === null ? address : null;
-      outcomes.set(key, { family, address: own, use: "served", problem: problems.get(key) ?? taken });
-    }
-  }
-  return outcomes;
+  const frontends = (["current", "target"] as const)
+    .flatMap((field) => [...assignments.values()].map((one) => one[field]))
+    .filter((one) => one !== undefined && "present" in one);
+  const holders = new Map(frontends.toReversed().map((sharers) => [sharers.address, sharers]));
+  const outcomeIn = (sharers: Assignment["target"], { key }: Service): Pick<Outcome, "address" | "problem"> => {
+    if (sharers === undefined || "reason" in sharers) return { address: null, problem: sharers ?? null };
+    const { address, present, joining } = sharers;
+    const holder = address === "" ? sharers : (holders.get(address) ?? sharers);
+    if (holder !== sharers) return { address: null, problem: sharedWithoutKey(holder.labelled, address) };
+    const { served, problems } = translate({ ...sharers, ...NO_BACKENDS, family, services: [...present, ...joining] });
+    const problem = problems.get(key) ?? sharers.problem;
+    return { address: served.has(key) && problem === null ? address : null, problem };
+  };
+  return new Map(
+    services.map((service) => {
+      const { current, target } = assignments.get(service.key) ?? {};
+      const [now, next] = [outcomeIn(current, service), outcomeIn(target, service)];
+      const outcome = next.address === null ? { ...now, problem: next.problem ?? now.problem } : next;
+      return [service.key, { ...outcome, family, use: "served" }];
+    }),
+  );
 }
 
-const rankOf = ({ attempts }: ReturnType<typeof translate>): number => (attempts[0]?.isFormer === true ? 0 : 1);
-
-const frontendOf = (services: readonly Service[], family: AddressFamily, pools: AddressPools) =>
-  translate({
-    owner: OWNER,
-    family,
-    services,
-    pools,
-    stored: [],
-    refusesPorts: false,
-    backends: () => () => ({ pool: {}, backendPort: null }),
-    hasVip: () => false,
-    outboundOf: () => null,
-    releasedBy: () => [],
-  });
+const NO_BACKENDS = {
+  owner: OWNER,
+  refusesPorts: false,
+  backends: () => () => ({ pool: {}, backendPort: null }),
+  outboundOf: () => null,
+};

@@ -44,7 +44,7 @@ export function problemOf({ refusal }: Allocation, vip: StoredVip | undefined): 
 export async function allocate(site: SiteView, claims: readonly Claim[]): Promise<Allocations> {
   const unwanted = claims.filter(({ attempts }) => attempts.length === 0);
   await site.deleteVips(unwanted.flatMap((claim) => obsoleteOf(claim, UNANSWERED)));
-  await restoreFormer(site, claims);
+  await site.apply(claims.flatMap(({ attempts }) => attempts.filter(({ isFormer }) => isFormer)));
   const allocationOf = await tryAttempts(site, claims);
   const served = claims.filter((claim) => allocationOf(claim).accepted !== null);
   await site.deleteVips(served.flatMap((claim) => obsoleteOf(claim, allocationOf(claim))));
@@ -52,11 +52,7 @@ export async function allocate(site: SiteView, claims: readonly Claim[]): Promis
   return allocationOf;
 }
 
-export const restoreFormer = (site: SiteView, claims: readonly Claim[]): Promise<unknown> =>
-  site.apply(claims.flatMap(({ attempts }) => attempts.filter(({ isFormer }) => isFormer)));
-
-/** Performs only step 3, and so deletes no Vip. */
-export async function tryAttempts(site: SiteView, claims: readonly Claim[]): Promise<Allocations> {
+async function tryAttempts(site: SiteView, claims: readonly Claim[]): Promise<Allocations> {
   const allocations = new Map<Claim, Allocation>();
   const allocationOf: Allocations = (claim) => allocations.get(claim) ?? UNANSWERED;
   for (let round = 0; ; round++) {

@@ -15,6 +15,7 @@ import { keyOfSharing } from "../translate/sharing.js";
 import { conditionOf, conditionType } from "../translate/status.js";
 import { MultiIndex } from "./multi-index.js";
 import { PodView } from "./pod-view.js";
+import type { SiteView } from "./site-view.js";
 
 export interface ViewOptions {
   readonly owner: Owner;
@@ -23,10 +24,19 @@ export interface ViewOptions {
   readonly findsPods: boolean;
   /** Called with each group whose objects or status may have to change. */
   readonly changed: (group: string, cause?: "status") => void;
+  /** Called with an address that a Service no longer has in its status. */
+  readonly left: (address: string) => void;
 }
 
+/** The addresses stay, because they affect the Services that share them. */
 const withoutStatus = (service: Service | null): Service | null =>
-  service && { ...service, resourceVersion: "", finalizers: [], ingress: [], conditions: [] };
+  service && {
+    ...service,
+    resourceVersion: "",
+    finalizers: [],
+    ingress: service.ingress.map(({ ip = "" }) => ({ ip })),
+    conditions: [],
+  };
 
 const ifSharing = (service: Service | null): Service | null => (service && keyOfSharing(service) ? service : null);
 
@@ -82,6 +92,8 @@ export class ClusterView implements Cluster {
           const addressOf = (service: Service): string => formerAddress(service, family) ?? "";
           const ifAny = (service: Service | null) => (service && addressOf(service) ? service : null);
           this.#servicesByAddress[family].replace(ifAny(before), ifAny(after), addressOf);
+          const former = before && addressOf(before);
+          if (former && former !== (after && addressOf(after))) options.left(former);
         }
         // A pass includes all groups with the same sharing key, so marking one former peer is enough.
         const [peer] = before === null || cause === "status" ? [] : this.peersOf(before);
@@ -165,17 +177,23 @@ export class ClusterView implements Cluster {
     return key === null ? [] : this.#servicesBySharingKey.get(key);
   }
 
-  /** Returns `groups` and, transitively, all groups with the same sharing key or the same address in a status. */
-  withPeers(groups: readonly string[]): readonly string[] {
+  /** Returns `groups` and, transitively, all groups with the same sharing key, or address of a status or a Vip. */
+  withPeers(groups: readonly string[], site: Pick<SiteView, "vipsOf" | "vipAt">): readonly string[] {
     const all = new Set(groups);
     const seen = new Set<readonly Service[]>();
     for (const group of all) {
-      for (const service of this.servicesOf(group)) {
-        const holders = FAMILIES.map((one) => this.#servicesByAddress[one].get(formerAddress(service, one) ?? ""));
-        for (const peers of [this.peersOf(service), ...holders].filter((list) => list.length > 1 && !seen.has(list))) {
-          seen.add(peers);
-          for (const peer of peers) all.add(groupOf(this.#options.owner, peer));
-        }
+      const services = this.servicesOf(group);
+      const addresses = [
+        ...services.flatMap((service) => FAMILIES.flatMap((family) => formerAddress(service, family) ?? [])),
+        ...site.vipsOf(group).map(({ address }) => address),
+      ];
+      for (const vip of addresses.map((address) => site.vipAt(address))) if (vip?.namespace) all.add(vip.group);
+      const claimants = addresses.flatMap((address) =>
+        FAMILIES.map((one) => this.#servicesByAddress[one].get(address)),
+      );
+      for (const peers of [...services.map((service) => this.peersOf(service)), ...claimants]) {
+        if (!seen.has(peers)) for (const peer of peers) all.add(groupOf(this.#options.owner, peer));
+        seen.add(peers);
       }
     }
     return [...all];

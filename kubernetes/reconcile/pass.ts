@@ -21,14 +21,14 @@ export interface PassResult {
   readonly groups: ReadonlyMap<string, GroupResult>;
 }
 
-/** Groups with the same sharing key or address must be in `groups` together. */
+/** Groups with the same sharing key or address, also that of a Vip, must be in `groups` together. */
 export async function reconcile(
   input: PassInput,
   groups: readonly string[],
   pools: AddressPools,
   otherClaims: readonly Claim[],
 ): Promise<PassResult> {
-  const planned = await plan(input, groups, pools, otherClaims);
+  const planned = plan(input, groups, pools);
   const allocationOf = await allocate(input.site, [...otherClaims, ...planned.frontends]);
   return { allocationOf, groups: report(input, planned, allocationOf) };
 }

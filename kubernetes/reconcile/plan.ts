@@ -7,9 +7,8 @@ import type { Owner } from "../translate/owner.js";
 import type { Problem } from "../translate/placement.js";
 import { podBackends } from "../translate/pod-backends.js";
 import type { Service } from "../translate/resources.js";
-import type { Claim } from "./allocation.js";
 import type { ClusterView } from "./cluster-view.js";
-import { type PlannedFrontend, planFrontends, type Planning } from "./frontends.js";
+import { type FamilyPlan, type PlannedFrontend, planFrontends, type Planning } from "./frontends.js";
 import type { NodeHealthCheck } from "./node-health-check.js";
 import type { PoolStatuses } from "./pool-statuses.js";
 import type { SiteView } from "./site-view.js";
@@ -21,7 +20,7 @@ export interface PassInput {
   readonly pools: PoolStatuses;
   readonly choiceOf: (service: Service) => Choice;
   readonly outboundOf: FrontendInput["outboundOf"];
-  readonly releasedBy: FrontendInput["releasedBy"];
+  readonly releasedBy: Planning["releasedBy"];
   /** Returns the egress problem of the Service with this key. */
   readonly egressProblemOf: (key: string) => Problem | null;
   readonly nodeHealthCheck: NodeHealthCheck;
@@ -29,20 +28,19 @@ export interface PassInput {
 
 /** Snapshot for the later steps. The cluster may change during a pass, but a status must describe what was sent. */
 export interface Plan {
-  readonly planning: Planning;
   /** Services by group, including those that the controller no longer serves. */
   readonly services: ReadonlyMap<string, readonly Service[]>;
   /** Kind of backends of each Service to serve, by its key. */
   readonly choices: ReadonlyMap<string, Choice>;
+  readonly families: readonly FamilyPlan[];
   readonly frontends: readonly PlannedFrontend[];
 }
 
-export async function plan(
+export function plan(
   { owner, cluster, site, nodeHealthCheck, choiceOf, outboundOf, releasedBy }: PassInput,
   groups: readonly string[],
   pools: AddressPools,
-  otherClaims: readonly Claim[],
-): Promise<Plan> {
+): Plan {
   const services = new Map(groups.map((group) => [group, cluster.servicesOf(group)]));
   const wanted = new Map([...services].map(([group, all]) => [group, all.filter((each) => cluster.serves(each))]));
   const choices = new Map([...wanted.values()].flat().map((each) => [each.key, choiceOf(each)]));
@@ -52,9 +50,8 @@ export async function plan(
     pods: podBackends(owner, cluster, hasStickyClients),
   };
   const backends: Backends = (service, family) => kinds[choices.get(service.key)?.kind ?? "nodes"](service, family);
-  const hasVip = (name: string) => site.hasVip(name);
-  const translating = { owner, hasVip, pools, backends, outboundOf, releasedBy, refusesPorts };
-  const planning = { ...translating, cluster, site, groups: wanted, otherClaims };
-  const frontends = [...(await planFrontends(planning, "ipv4")), ...(await planFrontends(planning, "ipv6"))];
-  return { planning, services, choices, frontends };
+  const hasVip = (name: string) => site.vipNamed(name) !== undefined;
+  const planning = { owner, hasVip, pools, backends, outboundOf, releasedBy, refusesPorts, site, groups: wanted };
+  const families = [planFrontends(planning, "ipv4"), planFrontends(planning, "ipv6")];
+  return { services, choices, families, frontends: families.flatMap(({ frontends }) => [...frontends.values()]) };
 }

@@ -26,7 +26,7 @@ import { type BackendKind, chooseBackends } from "../translate/backends.js";
 import type { Owner, ShortNames } from "../translate/owner.js";
 import type { Problem } from "../translate/placement.js";
 import type { Service } from "../translate/resources.js";
-import { conditionOf, conditionType, type Report } from "../translate/status.js";
+import { conditionOf, conditionType, hasDetail, type Report } from "../translate/status.js";
 import { ClusterView } from "./cluster-view.js";
 import { NodeHealthCheck } from "./node-health-check.js";
 import { reconcile } from "./pass.js";
@@ -105,13 +105,18 @@ export class Reconciler {
     const owner = { ...options.owner, shortNames };
     this.#env = env;
     this.#signal = signal;
-    const cluster = new ClusterView(env, api, {
+    const cluster: ClusterView = new ClusterView(env, api, {
       owner,
       isDefaultClass,
       usesExcludedNodes: options.useExcludedNodes,
       findsPods: options.findPods,
       // A refusal's message may differ each time, so the controller's own status write must not trigger a retry.
       changed: (group, cause) => this.#mark(cause === "status" && this.#unsettled.has(group) ? [] : [group]),
+      left: (address) => {
+        this.#mark([site.vipAt(address)?.group ?? []].flat());
+        // Retry soon: a refused Service may be waiting for the address.
+        if (this.#unsettled.size > 0) this.#resyncMs = RESYNC.minMs;
+      },
     });
     const namespace = new Namespace(api, options.namespace);
     const resting = (this.#resting = new RestingAddresses(env, namespace, owner.loadBalancerClass, signal));
@@ -237,16 +242,7 @@ export class Reconciler {
         : cluster.servicesOf(group).flatMap(({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []));
     const lacksVip = (group: string): boolean => addressesOf(group).some((ip) => site.vipAt(ip) === undefined);
     const reclaiming = [...this.#marked, ...this.#unsettled].filter(lacksVip); // (R3)
-    const next = [...this.#marked].slice(0, PASS_GROUPS_MAX);
-    // A deleted Service's sharing key is unknown, so the groups that share its Vip are found by address and included.
-    const isDeleted = (group: string): boolean => group !== EGRESS_GROUP && cluster.servicesOf(group).length === 0;
-    const orphans = next.filter(isDeleted).flatMap((group) => site.vipsOf(group));
-    const left = new Set<string>(orphans.map(({ address }) => address));
-    const newOwners =
-      left.size === 0 ? [] : [...cluster.groups].filter((one) => addressesOf(one).some((ip) => left.has(ip)));
-    const groups = cluster.withPeers([...reclaiming, ...next, ...newOwners]);
-    const holders = groups.flatMap(addressesOf).flatMap((ip) => site.vipAt(ip)?.group ?? []);
-    return [...new Set([...groups, ...holders.filter(isDeleted)])];
+    return cluster.withPeers([...reclaiming, ...[...this.#marked].slice(0, PASS_GROUPS_MAX)], site);
   }
 
   async #pass(groups: readonly string[], pools: AddressPools): Promise<void> {
@@ -257,9 +253,6 @@ export class Reconciler {
     for (const [group, { reports, isSettled }] of result.groups) {
       for (const [service, report] of reports) this.#write(service, report);
       this.#settle(group, isSettled);
-      // Retry soon: a refused Service may be waiting for the address that this group has released.
-      const hasGone = reports.length === 0 || reports.some(([, { condition }]) => condition === null);
-      if (this.#unsettled.size > 0 && hasGone) this.#resyncMs = RESYNC.minMs;
     }
     if (egress !== null) {
       const { reports, isSettled } = egress.result(result.allocationOf);
@@ -298,7 +291,8 @@ export class Reconciler {
         said?.reason === "SiteError" && !this.#installation.pods.every((one) => said.message.includes(one));
       if (!cluster.serves(service) || (said !== null && said.reason !== "Uninstalled" && !lacksCause)) continue;
       const condition = { status: "False", reason: "SiteError", message: error } as const;
-      this.#write(service, { ingress: service.ingress, condition });
+      const isGuest = hasDetail(service, this.#input.owner.loadBalancerClass, "SharingKeyChanged");
+      this.#write(service, { ingress: service.ingress, condition, details: isGuest ? ["SharingKeyChanged"] : [] });
     }
   }
 

@@ -40,7 +40,7 @@ export function report(input: PassInput, plan: Plan, allocationOf: Allocations):
       const isClean = frontends.every((frontend) => obsoleteIn(frontend).length === 0);
       const results = services.map((service): ServiceResult => {
         const choice = plan.choices.get(service.key);
-        if (choice !== undefined) return ofServed({ input, plan, allocationOf }, service, choice, frontends);
+        if (choice !== undefined) return ofServed({ input, plan, allocationOf }, service, choice);
         // The status stays while a Vip may still lead to the Service's node ports.
         const hasVip = service.ingress.some(({ ip = "" }) => obsolete.has(input.site.vipAt(ip)?.name ?? ""));
         return { service, report: isClean && !hasVip ? releaseOf(service) : null, isSettled: true };
@@ -51,16 +51,14 @@ export function report(input: PassInput, plan: Plan, allocationOf: Allocations):
   );
 }
 
-/** `frontends`: those of the Service's group. */
-function ofServed(pass: Pass, service: Service, choice: Choice, frontends: readonly PlannedFrontend[]): ServiceResult {
+function ofServed(pass: Pass, service: Service, choice: Choice): ServiceResult {
   const { cluster, site, pools, egressProblemOf } = pass.input;
-  const own = service.families.flatMap((family) => frontends.filter((frontend) => frontend.family === family));
-  const outcomes = own.map((frontend) => outcomeOf(pass.plan.planning, frontend, pass.allocationOf(frontend), service));
+  const own = service.families.flatMap((family) => pass.plan.families.filter((one) => one.family === family));
+  const outcomes = own.map((one) => outcomeOf(site, one, pass.allocationOf, service));
   const isSettled = outcomes.every(({ problem }) => problem === null);
-  const backends = own.flatMap(({ family, served }, at) => {
-    const names = outcomes[at]?.address === null ? undefined : served.get(service.key);
-    return names === undefined ? [] : { family, faults: names.map((name) => pools.faultsIn(name)) };
-  });
+  const backends = outcomes.flatMap(({ family, address, pools: names }) =>
+    address === null || names === undefined ? [] : { family, faults: names.map((name) => pools.faultsIn(name)) },
+  );
   // The report can wait for a pool's first status, whose arrival triggers another pass.
   const lacksStatus = backends.some(({ faults }) => faults.includes(null));
   const ofBackends = backends.map(({ family, faults }) =>

@@ -1,180 +1,323 @@
 /**
- * Decides which frontend keeps an address that Services of several frontends have in their status. Neither the Vip nor
- * the statuses are enough alone: the group in the Vip's label may have left, and a status may have been copied.
+ * [pure] Decides which Services are served at which address, in one family. There is one rule:
  *
- * 1. `servedAt` finds the Services that the Vip serves.
- * 2. `recipientOf` chooses the frontend that keeps the Vip.
- * 3. `leaversOf` finds the Services that need another address. Until they have one, their condition says so,
- *    and those that were served stay in the recipient's frontend as *guests*.
+ *     A Service is served at the address in its status, until its status has another one.
  *
- * If the site has lost the Vip, `formerHostsOf` finds the guests by their statuses alone.
+ * A Service that asks for another address is therefore in two frontends: its *current* one and its *target*. If the
+ * Managers accept the target, the status changes, and a later pass removes the Service from the former address. If they
+ * refuse, nothing has to be undone.
+ *
+ * 1. `claimantsOf` finds the rights of the Services that have an address in their status, which may have been copied.
+ * 2. `currentFrontends` gives each address to one sharing key, and each group to one address. A Service that loses
+ *    there because it has changed its key is a *guest*: it is still served, and asks for another address.
+ * 3. `chooseTargets` finds a frontend for guests, new Services, and those that request another address or pool.
  */
-import type { AddressFamily } from "../../lib/core/address.js";
 import { groupBy } from "../../lib/core/group-by.js";
-import { poolOf } from "../translate/address-pools.js";
-import type { FrontendInput } from "../translate/frontend.js";
+import { admits, poolOf } from "../translate/address-pools.js";
+import { type FrontendInput, vipNameOf } from "../translate/frontend.js";
+import { groupOf } from "../translate/owner.js";
 import {
+  type Addresses,
   formerAddress,
   fulfils,
-  hasAddress,
   isTakenIn,
   listedPorts,
-  type Place,
+  place,
+  type Placement,
   type Problem,
+  type Request,
   requestOf,
 } from "../translate/placement.js";
 import type { Service } from "../translate/resources.js";
-import { keyOfSharing, type Sharers, sharingIdOf } from "../translate/sharing.js";
-import type { SiteView, StoredVip } from "./site-view.js";
+import { keyOfSharing, sharingIdOf } from "../translate/sharing.js";
+import { hasDetail } from "../translate/status.js";
+import type { StoredVip } from "./site-view.js";
 
-export interface SharedVip {
-  readonly vip: StoredVip;
-  readonly recipient: Sharers;
-  /**
-   * Services that shared the Vip, but lack the recipient's sharing key. They need another address, and have none yet.
-   */
-  readonly leavers: readonly Service[];
+export interface SharingInput extends Pick<FrontendInput, "owner" | "family">, Omit<Addresses, "stored" | "nameFor"> {
+  /** With each Service, all that have the same key or the same address in their status. */
+  readonly services: readonly Service[];
+  /** The Vips of their groups, and those at their addresses. */
+  readonly vips: readonly StoredVip[];
+  readonly hasVip: (name: string) => boolean;
 }
 
-type Planning = Pick<FrontendInput, "owner" | "pools" | "family"> & { readonly site: SiteView };
+/** The Services of one frontend, each list in the order in which they get their ports. */
+export interface Sharers extends Request, Placement {
+  /** The Service whose group and key are in the Vip's labels. */
+  readonly labelled: Service;
+  readonly vip: StoredVip | undefined;
+  /** Services that have the address in their status. */
+  readonly present: readonly Service[];
+  readonly joining: Service[];
+}
 
-/** A Service with an address in its status, and its frontend. */
+export interface Assignment {
+  /** The frontend of the address in the status, or the reason why the Service may not use that address. */
+  readonly current: Sharers | Problem | undefined;
+  /** The frontend that it asks for, or the reason why there is none. Undefined: it asks for no other. */
+  readonly target: Sharers | Problem | undefined;
+  readonly isGuest: boolean;
+}
+
+/** A Service with an address in its status. */
 interface Claimant {
   readonly service: Service;
-  readonly sharers: Sharers;
+  readonly group: string;
+  readonly address: string;
+  /** Undefined also if the Vip at the address is none of its claimants' concern. */
+  readonly vip: StoredVip | undefined;
+  /** True if the Vip has its ports. Without a Vip: if its status does not say that another Service has the address. */
+  readonly isServed: boolean;
+  /** False if the address belongs to another namespace, and its pool forbids sharing it. */
+  readonly isAdmitted: boolean;
+  /** True if it has shared the address, or has been left out only for a conflict. */
+  readonly wasSharing: boolean;
+  /** True if it has another key than the one with which it came to the address. */
+  readonly hasNewKey: boolean;
+  /** True if its key may become that of the address. */
+  readonly mayOwn: boolean;
+  /** True unless it requests another address or pool. */
+  readonly acceptsAddress: boolean;
 }
 
-interface Dispute extends Planning {
-  readonly vip: StoredVip;
-  /** The frontend of the group in the Vip's label. */
-  readonly holder: Sharers;
-  readonly claimants: readonly Claimant[];
+/** Returns the assignments by the key of the Service. */
+export function assignAddresses(input: SharingInput): ReadonlyMap<string, Assignment> {
+  const { family } = input;
+  const services = input.services.toSorted((a, b) => (`${a.createdAt} ${a.key}` < `${b.createdAt} ${b.key}` ? -1 : 1));
+  const vipAt = new Map(input.vips.map((vip) => [vip.address, vip]));
+  const claimants = [...groupBy(services, (service) => formerAddress(service, family))].flatMap(([address, all]) =>
+    address === undefined ? [] : claimantsOf(input, address, all, vipAt.get(address)),
+  );
+  const current = currentFrontends(input, claimants);
+  const targets = chooseTargets(input, services, current);
+  return new Map(
+    services.map((one) => [
+      one.key,
+      { current: current.frontends.get(one), target: targets.get(one), isGuest: current.guests.has(one) },
+    ]),
+  );
 }
 
-export function sharedVipsOf(planning: Planning, joined: readonly Sharers[]): SharedVip[] {
-  const byGroup = new Map(joined.flatMap((sharers) => sharers.groups.map((group) => [group, sharers] as const)));
-  return claimantsByAddress(planning, joined).flatMap(([address, claimants]) => {
-    const vip = planning.site.vipAt(address);
-    const holder = vip && byGroup.get(vip.group);
-    if (vip === undefined || holder === undefined || claimants.every(({ sharers }) => sharers === holder)) return [];
-    const dispute = { ...planning, vip, holder, claimants };
-    const served = servedAt(dispute);
-    const recipient = recipientOf(dispute, served);
-    return { vip, recipient, leavers: leaversOf(dispute, served, recipient) };
+function claimantsOf(input: SharingInput, address: string, all: readonly Service[], vip?: StoredVip): Claimant[] {
+  const { owner, family, pools } = input;
+  const pool = poolOf(pools, address);
+  const wasGuest = (service: Service): boolean => hasDetail(service, owner.loadBalancerClass, "SharingKeyChanged");
+  const hasLabel = (service: Service): boolean => groupOf(owner, service) === vip?.group;
+  const hasKey = (service: Service): boolean =>
+    vip === undefined || (vip.sharingId === null ? hasLabel(service) : sharingIdOf(owner, service) === vip.sharingId);
+  // Each port of the Vip counts for one Service only, so that a copy of a status gives no right to the address.
+  const free = new Set(vip?.ports);
+  const served = ranked(all, (one) => [hasLabel(one) && hasKey(one), wasGuest(one), hasKey(one)]).filter((one) => {
+    if (isTakenIn(one, family)) return false;
+    const listed = listedPorts(one, family);
+    const ports = (listed.length > 0 ? listed : portsOf(one)).filter((port) => free.delete(port));
+    return vip === undefined || wasGuest(one) || ports.length > 0;
   });
+  const namespace = served[0]?.namespace ?? vip?.namespace ?? all[0]?.namespace;
+  const claimants = all.map((service): Claimant => {
+    const isServed = served.includes(service);
+    const isAdmitted = service.namespace === namespace || pool?.isSharedAcrossNamespaces !== false;
+    const isLeftOut = !isServed && service.conditions.some(({ reason }) => reason === "SharingConflict");
+    const wasSharing = isAdmitted && ((isServed && vip !== undefined) || wasGuest(service) || isLeftOut);
+    const request = requestOf(service, family);
+    // An address that is in no pool is reported, and not replaced by one of the requested pool (P6 in placement.ts).
+    const accepts = (wanted: Request): boolean =>
+      fulfils(vip ?? { address, addressPool: (pool ?? { name: wanted.addressPool }).name }, wanted, input);
+    return {
+      service,
+      group: groupOf(owner, service),
+      address,
+      vip,
+      isServed,
+      isAdmitted,
+      wasSharing,
+      hasNewKey: wasSharing && (wasGuest(service) || !hasKey(service)),
+      mayOwn: wasSharing || (isAdmitted && (vip === undefined ? isServed : hasKey(service))),
+      acceptsAddress: !("reason" in request) && accepts(request),
+    };
+  });
+  if (claimants.some(({ mayOwn }) => mayOwn)) return claimants;
+  // Nobody has a right to the address, so the Managers decide whether it is free.
+  return vip ? claimantsOf(input, address, all) : claimants.map((one) => ({ ...one, mayOwn: one.isAdmitted }));
 }
 
-function claimantsByAddress({ family }: Planning, joined: readonly Sharers[]) {
-  const all = joined.flatMap((sharers) => sharers.services.map((service): Claimant => ({ service, sharers })));
-  return [...groupBy(all, ({ service }) => formerAddress(service, family) ?? "")].filter(([address]) => address !== "");
+interface Current {
+  readonly frontends: ReadonlyMap<Service, Sharers | Problem>;
+  readonly guests: ReadonlySet<Service>;
+  /** For each group, its Services at the group's address. They are no guests. */
+  readonly settled: ReadonlyMap<string, readonly Claimant[]>;
 }
 
-/** Each port of the Vip is credited to the first Service that lists it. Only Services with a port count as served. */
-function servedAt(dispute: Dispute): readonly Claimant[] {
-  const { vip, holder, claimants, family } = dispute;
-  const ports = new Set(vip.ports);
-  return ranked(claimants, (one) => [one.sharers === holder, hasKey(dispute, one)]).filter(
-    ({ service }) => listedPorts(service, family).filter((port) => ports.delete(port)).length > 0,
-  );
-}
-
-function recipientOf(dispute: Dispute, served: readonly Claimant[]): Sharers {
-  const { vip, holder } = dispute;
-  const wanting = served.filter(({ sharers }) => sharers.address === vip.address);
-  const others = served.filter(({ sharers }) => hasNoOtherVip(dispute, sharers, vip));
-  const heir = keepsByLabel(dispute, served)
-    ? undefined
-    : (wanting[0] ?? others.find((one) => isContent(dispute, one, vip)) ?? others[0]);
-  return (wanting.find((one) => hasKey(dispute, one)) ?? heir)?.sharers ?? holder;
-}
-
-function keepsByLabel(dispute: Dispute, served: readonly Claimant[]): boolean {
-  const { vip, holder } = dispute;
-  // The group of a sharing key may consist of Services that have joined it, and have never had the address.
-  if (holder.services.every((one) => one.sharingKey !== null && !hasAddress(one, vip.address))) return false;
-  // A status is written after the Vip, so the labelled group may own the Vip without showing its address yet.
-  const isNew = hasNoOtherVip(dispute, holder, vip) && served[0]?.sharers !== holder;
-  return isNew || holder.address === vip.address;
-}
-
-function leaversOf(dispute: Dispute, served: readonly Claimant[], recipient: Sharers): readonly Service[] {
-  const { vip, claimants, family } = dispute;
-  const leftOut = claimants.filter(
-    (one) => isTakenIn(one.service, family) && isInConflict(one) && (vip.sharingId === null || !hasKey(dispute, one)),
-  );
-  return [...served, ...leftOut]
-    .filter((one) => one.sharers !== recipient && !hasKeyOf(recipient, one) && hasNoOtherVip(dispute, one.sharers, vip))
-    .map(({ service }) => service);
-}
-
-/**
- * For addresses without a Vip, maps the frontends that were guests there to their host. They get the Vip back together,
- * because the Managers would give it to only one. The guests try to move in a later pass.
- */
-export function formerHostsOf(planning: Planning, joined: readonly Sharers[]): ReadonlyMap<Sharers, Sharers> {
-  const { site, pools, family } = planning;
-  const hosts = new Map<Sharers, Sharers>();
-  for (const [address, claimants] of claimantsByAddress(planning, joined)) {
-    if (site.vipAt(address) !== undefined) continue;
-    const served = ranked(claimants, (one) => [!isInConflict(one)]).filter(
-      ({ service, sharers }) => listedPorts(service, family).length > 0 && hasNoOtherVip(planning, sharers),
-    );
-    const host = served.find((one) => isContent(planning, one, { name: "", address, addressPool: "" }));
-    if (host === undefined || hosts.has(host.sharers)) continue;
-    const pool = poolOf(pools, address);
-    // An address that is refused or in no pool may never return, so it must not hold back a Service that asks to move.
-    const mayNeverReturn = pool === undefined || host.service.conditions.some(({ reason }) => reason === "Refused");
-    for (const one of served) {
-      const wasGuest = one.sharers !== host.sharers && (isInConflict(one) || hasKeyOf(host.sharers, one));
-      const mayShare = one.service.namespace === host.service.namespace || pool?.isSharedAcrossNamespaces !== false;
-      const requested = requestedBy(one.service, family);
-      const canLeave = mayNeverReturn && requested !== address && poolOf(pools, requested) !== undefined;
-      const hasOther = one.sharers.services.some((other) => (formerAddress(other, family) ?? address) !== address);
-      const isHost = [...hosts.values()].includes(one.sharers);
-      if (wasGuest && mayShare && !canLeave && !hasOther && !isHost) hosts.set(one.sharers, host.sharers);
-    }
+function currentFrontends(input: SharingInput, claimants: readonly Claimant[]): Current {
+  // The first claimant decides the key of its address, and the address of its group.
+  const owners = new Map<string, Service>();
+  const addresses = new Map<string, string>();
+  const isAtGroup = ({ group, address }: Claimant): boolean => (addresses.get(group) ?? address) === address;
+  const hasOwnersKey = ({ service, address }: Claimant): boolean => mayShare(service, owners.get(address) ?? service);
+  const byRight = ranked(claimants, ({ hasNewKey, mayOwn, vip, isServed, acceptsAddress, group }) => [
+    !hasNewKey,
+    mayOwn && vip !== undefined,
+    isServed,
+    group === vip?.group,
+    acceptsAddress, // the statuses of a group that moves are written one after the other
+  ]);
+  for (const one of byRight) {
+    if (!isAtGroup(one) || (one.wasSharing && !hasOwnersKey(one))) continue;
+    addresses.set(one.group, one.address);
+    if (one.mayOwn && !owners.has(one.address)) owners.set(one.address, one.service);
   }
-  return hosts;
+  const stays = (one: Claimant) => one.isAdmitted && owners.has(one.address) && hasOwnersKey(one) && isAtGroup(one);
+  const isGuest = (one: Claimant) => !stays(one) && (one.wasSharing || (one.mayOwn && one.isServed && !isAtGroup(one)));
+  const frontends = new Map<Service, Sharers | Problem>();
+  for (const [address, all] of groupBy(claimants, (one) => one.address)) {
+    const present = all.filter((one) => stays(one) || (isGuest(one) && one.isServed));
+    const sharers = sharersOf(input, present, present.filter(stays));
+    for (const one of all)
+      frontends.set(
+        one.service,
+        sharers && present.includes(one) ? sharers : takenBy(input, sharers?.labelled, address, one.service),
+      );
+  }
+  const settled = claimants.filter((one) => !isGuest(one) && isAtGroup(one));
+  const guests = new Set(claimants.filter(isGuest).map(({ service }) => service));
+  return { frontends, guests, settled: groupBy(settled, ({ group }) => group) };
 }
 
-/** Start of the message by which later passes recognize a Service that cannot leave a shared address. */
-const CANNOT_LEAVE = "it needs an address of its own";
+function sharersOf(input: SharingInput, all: readonly Claimant[], staying: readonly Claimant[]): Sharers | undefined {
+  const listed = ({ service, isServed }: Claimant) => (isServed ? listedPorts(service, input.family) : []);
+  const taken = new Set(all.flatMap(listed));
+  const takesPort = (one: Claimant) =>
+    portsOf(one.service).some((port) => taken.has(port) && !listed(one).includes(port));
+  const present = ranked(all, (one) => [one.isServed, !takesPort(one)]).map(({ service }) => service);
+  const [[first], [any]] = [present, all];
+  if (first === undefined || any === undefined) return undefined;
+  const { address, vip } = any;
+  const owner = staying.find(({ group }) => group === vip?.group) ?? staying[0];
+  // A Vip with only guests gets no key, because it would then look like the address of that key.
+  const labelled = owner?.service ?? { ...first, sharingKey: null, optionalSharingKey: null };
+  const requester = { ...labelled, ingress: first.ingress, ...(!owner?.acceptsAddress && NO_REQUEST) };
+  const placement = placeFor(input, requester, vip ? [vip] : []);
+  return { ...placement, address, addressPool: vip?.addressPool ?? "", labelled, vip, present, joining: [] };
+}
 
-export const cannotLeave = (cause: Problem | undefined): Problem => ({
-  reason: cause?.reason ?? "Pending",
-  message: cause === undefined ? CANNOT_LEAVE : `${CANNOT_LEAVE}: ${cause.message}`,
+function chooseTargets(input: SharingInput, services: readonly Service[], current: Current) {
+  const { owner, family } = input;
+  const frontends = [...new Set(current.frontends.values())].filter((one) => "present" in one);
+  const used = new Set(frontends.map(({ vip }) => vip));
+  // A status is written after the Vip, so a Vip that no status names yet is offered to the group in its label.
+  const unused = groupBy(
+    input.vips.filter((vip) => !used.has(vip)),
+    ({ group }) => group,
+  );
+  const byKey = new Map<string | null, Sharers[]>(groupBy(frontends, ({ labelled }) => keyOfSharing(labelled)));
+  const targets = new Map<Service, Sharers | Problem>();
+
+  const find = (service: Service, group: readonly Service[]): Sharers | Problem => {
+    const request = requestOf(service, family);
+    if ("reason" in request) return request;
+    const stored = (unused.get(groupOf(owner, service)) ?? []).filter((vip) => fulfils(vip, request, input));
+    const key = keyOfSharing(service);
+    const peers = key === null ? [] : (byKey.get(key) ?? []).filter((one) => one !== current.frontends.get(service));
+    const shared = stored.length > 0 ? undefined : peers.find((one) => mayJoin(input, one, request, group));
+    if (shared !== undefined) return shared;
+    const [vip] = stored;
+    const { candidates, problem } = placeFor(input, { ...service, ingress: [] }, stored);
+    if (problem !== null) return problem;
+    const foreign = peers.find((one) => isAt(one, request) && one.labelled.namespace !== service.namespace);
+    if (foreign !== undefined) return takenBy(input, foreign.labelled, request.address, service);
+    const { address, addressPool } = vip ?? request;
+    const sharers = { address, addressPool, candidates, problem, labelled: service, vip, present: [], joining: [] };
+    if (key !== null) byKey.set(key, [...(byKey.get(key) ?? []), sharers]);
+    return sharers;
+  };
+
+  /** Gives all Services of a group one target. Without `sharers`, the first one with a valid request chooses it. */
+  const send = (group: readonly Service[], sharers?: Sharers): void => {
+    for (const service of group) {
+      const target = sharers === undefined ? find(service, group) : (conflictWith(input, sharers, service) ?? sharers);
+      targets.set(service, target);
+      if ("present" in target) (sharers = target).joining.push(service);
+    }
+  };
+
+  const groups = [...groupBy(services, (service) => groupOf(owner, service))];
+  for (const [name, all] of ranked(groups, ([group]) => [unused.has(group)])) {
+    const settled = current.settled.get(name) ?? [];
+    const others = all.filter((service) => !settled.some((one) => one.service === service));
+    const [first] = settled;
+    const sharers = first && current.frontends.get(first.service);
+    // The Services of a group may follow the others to their address, but none is moved by another one's request.
+    const asking = settled.filter((one) => !one.acceptsAddress).map(({ service }) => service);
+    const requests = new Set(settled.map(({ service }) => JSON.stringify(requestOf(service, family))));
+    if (requests.size === 1) send(asking);
+    else for (const service of asking) targets.set(service, disagreement(input, service, first?.address ?? ""));
+    if (sharers === undefined || "present" in sharers) send(others, sharers);
+    else for (const service of others) targets.set(service, sharers);
+  }
+  return targets;
+}
+
+const isAt = (sharers: Sharers, { address }: Request): boolean => address !== "" && address === sharers.address;
+
+/** True if a group may join the frontend of other groups with its key. */
+function mayJoin(input: SharingInput, sharers: Sharers, request: Request, group: readonly Service[]): boolean {
+  const all = [...sharers.present, ...sharers.joining];
+  const agreeIn = (field: "namespace" | "addressPool"): boolean =>
+    new Set([...all, ...group].map((one) => one[field])).size === 1;
+  if (!fulfils(sharers, request, input)) return false;
+  if (isAt(sharers, request)) {
+    const pool = poolOf(input.pools, request.address);
+    const isShared = pool?.isSharedAcrossNamespaces === true;
+    return agreeIn("namespace") || (isShared && group.every(({ namespace }) => admits(pool, namespace)));
+  }
+  // Any address will do, so the group does not wait for one that the Managers may refuse.
+  const isAvailable = sharers.vip !== undefined || sharers.address === "";
+  const taken = new Set(all.flatMap(portsOf));
+  const hasRoom = !group.flatMap(portsOf).some((port) => taken.has(port));
+  return isAvailable && hasRoom && agreeIn("namespace") && agreeIn("addressPool");
+}
+
+function conflictWith(input: SharingInput, sharers: Sharers, service: Service): Problem | null {
+  const request = requestOf(service, input.family);
+  return "reason" in request || !fulfils(sharers, request, input)
+    ? disagreement(input, service, sharers.address)
+    : null;
+}
+
+function disagreement({ family }: SharingInput, service: Service, address: string): Problem {
+  const request = requestOf(service, family);
+  const message = `the Services with its sharing key share ${address || "an address"}, and do not all request the same`;
+  return "reason" in request ? request : { reason: "SharingConflict", message };
+}
+
+function takenBy({ pools }: SharingInput, owner: Service | undefined, address: string, service: Service): Problem {
+  const pool = poolOf(pools, address)?.name ?? "";
+  if (owner === undefined) return { reason: "Refused", message: `another Service has ${address}` };
+  if (!mayShare(service, owner)) return sharedWithoutKey(owner, address);
+  const message =
+    owner.namespace === service.namespace
+      ? `the other Services with its sharing key do not have ${address}`
+      : `another namespace has ${address}, and AddressPool ${pool} lacks shareAcrossNamespaces`;
+  return { reason: "SharingConflict", message };
+}
+
+export const sharedWithoutKey = (owner: Service, address: string): Problem => ({
+  reason: "Refused",
+  message: `Service ${owner.key} has ${address}, too; give both the same ananta/sharing-key`,
 });
 
-const isInConflict = ({ service }: Claimant): boolean =>
-  service.conditions.some(({ reason, message }) => reason === "SharingConflict" || message.startsWith(CANNOT_LEAVE));
+const NO_REQUEST = { addresses: [], addressPool: null };
 
-/** Sorts by the merits, the most important one first, and then by age. */
-function ranked(claimants: readonly Claimant[], meritsOf: (one: Claimant) => readonly boolean[]): readonly Claimant[] {
-  const rankOf = (one: Claimant): string =>
-    [...meritsOf(one).map((merit) => Number(!merit)), one.service.createdAt, one.service.key].join(" ");
-  return [...claimants].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
+const placeFor = (input: SharingInput, service: Service, stored: readonly StoredVip[]): Placement =>
+  place(service, input.family, { ...input, stored, nameFor: (request) => vipNameOf(input, service, request) });
+
+const mayShare = (a: Service, b: Service): boolean =>
+  a.key === b.key || (keyOfSharing(a) !== null && keyOfSharing(a) === keyOfSharing(b));
+
+const portsOf = ({ ports }: Service): readonly string[] => ports.map(({ protocol, port }) => `${protocol} ${port}`);
+
+/** Sorts by the merits, the most important one first. Equal items keep their order. */
+function ranked<Item>(items: readonly Item[], meritsOf: (item: Item) => readonly boolean[]): readonly Item[] {
+  const rankOf = (item: Item): number => meritsOf(item).reduce((rank, merit) => 2 * rank + Number(merit), 0);
+  return items.toSorted((a, b) => rankOf(b) - rankOf(a));
 }
-
-/** True if the Service has the sharing key with which the Vip was written, or both have none. */
-const hasKey = ({ owner, vip }: Dispute, { service }: Claimant): boolean =>
-  sharingIdOf(owner, service) === vip.sharingId;
-
-const hasKeyOf = ({ services: [first] }: Sharers, { service }: Claimant): boolean =>
-  first !== undefined && keyOfSharing(first) !== null && keyOfSharing(first) === keyOfSharing(service);
-
-const hasNoOtherVip = ({ site, family }: Planning, { groups }: Sharers, vip?: StoredVip): boolean =>
-  groups.flatMap((group) => site.vipsOf(group)).every((one) => one === vip || !isOfFamily(one, family));
-
-/** True if the Service makes no valid request for another address or pool. */
-function isContent(planning: Planning, { service }: Claimant, vip: Place): boolean {
-  const request = requestOf(service, planning.family);
-  return "reason" in request || fulfils(vip, request, planning);
-}
-
-function requestedBy(service: Service, family: AddressFamily): string {
-  const request = requestOf(service, family);
-  return "reason" in request ? "" : request.address;
-}
-
-export const isOfFamily = ({ address }: StoredVip, family: AddressFamily): boolean =>
-  address.includes(":") === (family === "ipv6");

@@ -115,8 +115,8 @@ export class SiteView {
     return this.#vipsByGroup.get(group);
   }
 
-  hasVip(name: string): boolean {
-    return this.#stored.get(keyOf("Vip", name))?.isOwned === true;
+  vipNamed(name: string): StoredVip | undefined {
+    return this.#stored.get(keyOf("Vip", name))?.vip ?? undefined;
   }
 
   vipAt(address: string): StoredVip | undefined {
@@ -170,8 +170,10 @@ export class SiteView {
       if (foreign !== undefined) refused.set(attempt, `${foreign} exists, and lacks the labels of this cluster`);
     }
     const isChanged = (object: ApiObject) => this.#stored.get(keyOfObject(object))?.sent !== this.#textOf(object);
+    // Of two Vips with one address in a request, the Managers refuse the later one. That must not be the stored one.
+    const isNew = ({ vipName }: Attempt): number => Number(this.vipNamed(vipName) === undefined);
     const others = await sendInBatches(
-      attempts.filter((attempt) => !refused.has(attempt)),
+      attempts.filter((attempt) => !refused.has(attempt)).sort((a, b) => isNew(a) - isNew(b)),
       {
         partsOf: ({ objects }) => objects.filter(isChanged), // (S2)
         shareOf: (object) => Math.max(1 / REQUEST_OBJECTS_MAX, this.#textOf(object).length / REQUEST_BYTES_MAX),

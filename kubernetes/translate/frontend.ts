@@ -2,25 +2,12 @@
  * [pure] Translates a *frontend*, one address with the groups (`owner.ts`) that share it, into a Vip, the pools of its
  * rules, and a security group if there are source ranges. A dual-stack Service is in two frontends.
  *
- * If two Services conflict, the one that already has the address and the port wins, and otherwise the older one. The
- * Vip gets none of the loser's ports.
+ * If two Services have the same port, the first one wins. The Vip gets none of the other one's ports.
  */
 import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
-import { isEqual } from "../../lib/core/equal.js";
 import { groupLabels, metadataOf, nameOf, NAMESPACE_LABEL, type Owner, SHARING_LABEL, titleOf } from "./owner.js";
-import {
-  type Addresses,
-  type Candidate,
-  formerAddress,
-  fulfils,
-  hasAddress,
-  type Place,
-  place,
-  type Placement,
-  type Problem,
-  requestOf,
-} from "./placement.js";
+import type { Candidate, Place, Problem, Request } from "./placement.js";
 import type { Service, ServicePort } from "./resources.js";
 import { sharingIdOf } from "./sharing.js";
 import { peersOf, securityRules } from "./source-ranges.js";
@@ -43,16 +30,15 @@ export interface Outbound {
   readonly outbound: NonNullable<NonNullable<ApiObject["vip"]>["outbound"]>;
 }
 
-export interface FrontendInput extends Omit<Addresses, "nameFor"> {
+export interface FrontendInput {
   readonly owner: Owner;
   readonly family: AddressFamily;
-  /** Services that are to share the address. */
+  /** Services that are to share the address, in the order in which they get their ports. */
   readonly services: readonly Service[];
-  /** The `services` that only stay until they get another address. They do not affect the Vip's name or labels. */
-  readonly guests?: readonly Service[];
+  /** The Service whose namespace, group and sharing key are in the labels. */
+  readonly labelled: Service;
+  readonly candidates: readonly Candidate[];
   readonly backends: Backends;
-  /** True if the owner has a Vip of this name. */
-  readonly hasVip: (name: string) => boolean;
   /** False for a site whose feature level lacks `closedPorts`. */
   readonly refusesPorts: boolean;
   /** Returns the SNAT part of the Vip that serves the Services with these keys. Null: the Vip is inbound only. */
@@ -82,97 +68,42 @@ interface Listener extends ServicePort, Backend {
 
 export const isSupported = ({ protocol }: ServicePort): boolean => protocol !== "SCTP";
 
+/** Name for a new Vip. One with the usual name may still exist, kept by Services that once shared it with this one. */
+export function vipNameOf(
+  { owner, family, hasVip }: Pick<FrontendInput, "owner" | "family"> & { readonly hasVip: (name: string) => boolean },
+  service: Service,
+  { address, addressPool }: Request,
+): string {
+  let name = nameOf(owner, titleOf(service), family, address, addressPool);
+  while (hasVip(name)) name = nameOf(owner, titleOf(service), name);
+  return name;
+}
+
 export function translate(input: FrontendInput): Frontend {
-  const { owner, family } = input;
   const problems = new Map<string, Problem>();
   const served = new Map<string, readonly string[]>();
-  const services = inOrder(input);
-  const first = services.find((service) => input.guests?.includes(service) !== true);
-  if (first === undefined) return { attempts: [], served, problems };
-  const addresses: Addresses = {
-    ...input,
-    nameFor: ({ address, addressPool }) => {
-      // A Vip with this name may still exist, kept by Services that once shared it with this one.
-      let name = nameOf(owner, titleOf(first), family, address, addressPool);
-      while (input.hasVip(name)) name = nameOf(owner, titleOf(first), name);
-      return name;
-    },
-  };
   const listeners: Listener[] = [];
-  let places: readonly Candidate[] = [];
-  let waiting: Placement | null = null;
-  for (const service of services) {
+  for (const service of input.services) {
     const own = listenersOf(service, input);
-    if (own.length === 0) continue;
-    const [leader] = listeners;
-    if (leader === undefined) {
-      // While a Service waits for the address in its status, a new one must not move the frontend (P6 in placement.ts).
-      const isNew = formerAddress(service, family) === undefined && service.addresses.length === 0;
-      const placement: Placement = isNew && waiting !== null ? waiting : place(service, family, addresses);
-      const { candidates, problem } = placement;
-      if (problem !== null) problems.set(service.key, problem);
-      if (candidates.length === 0 && formerAddress(service, family) !== undefined) waiting = placement;
-      places = candidates;
-      if (places.length === 0) continue;
-    } else {
-      const conflict = addressConflict(service, leader.service, family, addresses) ?? portConflict(own, listeners);
-      if (conflict !== null) {
-        problems.set(service.key, conflict);
-        continue;
-      }
-    }
+    const conflict = portConflict(own, listeners);
+    if (conflict !== null) problems.set(service.key, conflict);
+    if (conflict !== null || own.length === 0) continue;
     listeners.push(...own);
     served.set(service.key, [...new Set(own.map(({ pool }) => pool.metadata?.name ?? ""))]);
   }
-  const attempts = places.map((vip) => ({
+  const attempts = (listeners.length === 0 ? [] : input.candidates).map((vip) => ({
     vipName: vip.name,
-    objects: objectsOf(input, first, listeners, vip),
+    objects: objectsOf(input, listeners, vip),
     rank: vip.rank,
     isFormer: vip.isFormer,
   }));
   return { attempts, served, problems };
 }
 
-const hasPort = ({ ingress }: Service, { protocol, port }: ServicePort): boolean =>
-  ingress.some(({ ports = [] }) => ports.some((own) => own.protocol === protocol && own.port === port));
-
-function inOrder({ services, stored, family }: FrontendInput): readonly Service[] {
-  const hasIt = (service: Service): boolean =>
-    stored.length === 0
-      ? formerAddress(service, family) !== undefined
-      : stored.some(({ address }) => hasAddress(service, address));
-  const holders = services.filter(hasIt);
-  const intrudes = (service: Service): boolean =>
-    service.ports.some((port) => !hasPort(service, port) && holders.some((other) => hasPort(other, port)));
-  const rankOf = (service: Service): string =>
-    `${hasIt(service) ? Number(intrudes(service)) : 2} ${service.createdAt} ${service.key}`;
-  return [...services].sort((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
-}
-
 function listenersOf(service: Service, { family, backends }: FrontendInput): readonly Listener[] {
   const backendOf = backends(service, family);
   const peers = peersOf(service, family);
   return service.ports.filter(isSupported).map((port) => ({ ...port, ...backendOf(port), service, peers }));
-}
-
-function addressConflict(
-  service: Service,
-  leader: Service,
-  family: AddressFamily,
-  addresses: Addresses,
-): Problem | null {
-  const request = requestOf(service, family);
-  if ("reason" in request) return request;
-  const joinsLeader =
-    leader.addresses.includes(request.address) ||
-    hasAddress(leader, request.address || (formerAddress(service, family) ?? ""));
-  const agrees =
-    (request.address === "" && request.addressPool === "") ||
-    isEqual(request, requestOf(leader, family)) ||
-    (addresses.stored.length === 0 && joinsLeader) ||
-    addresses.stored.some((vip) => fulfils(vip, request, addresses));
-  const message = `it shares the address of Service ${leader.name}, and requests another one`;
-  return agrees ? null : { reason: "SharingConflict", message };
 }
 
 function portConflict(own: readonly Listener[], taken: readonly Listener[]): Problem | null {
@@ -186,10 +117,9 @@ function portConflict(own: readonly Listener[], taken: readonly Listener[]): Pro
   };
 }
 
-/** `any` is one of the frontend's Services. The objects are labelled with its namespace and group. */
-function objectsOf(input: FrontendInput, any: Service, listeners: readonly Listener[], vip: Place): ApiObject[] {
-  const { owner, family } = input;
-  const labels = { [NAMESPACE_LABEL]: any.namespace };
+function objectsOf(input: FrontendInput, listeners: readonly Listener[], vip: Place): ApiObject[] {
+  const { owner, family, labelled } = input;
+  const labels = { [NAMESPACE_LABEL]: labelled.namespace };
   const byPort = [...listeners].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));
   const guards = securityRules(byPort, family);
   const rules = byPort.map(({ protocol, port, pool, backendPort, service }) => ({
@@ -201,7 +131,7 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
     ...(backendPort === null ? { floatingIp: true } : { backendPort }),
   }));
   const { name, address, addressPool } = vip;
-  const sharingId = sharingIdOf(owner, any);
+  const sharingId = sharingIdOf(owner, labelled);
   const keys = listeners.map(({ service }) => service.key);
   const { pools = [], outbound = null } = input.outboundOf(keys, family) ?? {};
   return [
@@ -209,7 +139,7 @@ function objectsOf(input: FrontendInput, any: Service, listeners: readonly Liste
     ...(guards === null ? [] : [{ metadata: metadataOf(owner, name, labels), securityGroup: { rules: guards } }]),
     {
       metadata: metadataOf(owner, name, {
-        ...groupLabels(owner, any),
+        ...groupLabels(owner, labelled),
         ...(sharingId && { [SHARING_LABEL]: sharingId }),
       }),
       vip: {

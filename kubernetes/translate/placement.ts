@@ -88,7 +88,11 @@ export function requestOf(service: Requester, family: AddressFamily): Request | 
   return { address, addressPool: service.addressPool ?? "" };
 }
 
-export const fulfils = (vip: Place, { address, addressPool }: Request, { pools }: Pick<Addresses, "pools">): boolean =>
+export const fulfils = (
+  vip: Request,
+  { address, addressPool }: Request,
+  { pools }: Pick<Addresses, "pools">,
+): boolean =>
   (address === "" || address === vip.address) &&
   (addressPool === "" || addressPool === vip.addressPool || poolOf(pools, vip.address)?.name === addressPool);
 
@@ -200,5 +204,4 @@ function notInPool(service: Requester, address: string, pools: AddressPools): Pr
   return { reason: "AddressNotInPool", message };
 }
 
-export const hasAddress = ({ ingress }: Requester, address: string): boolean =>
-  ingress.some(({ ip }) => ip === address);
+const hasAddress = ({ ingress }: Requester, address: string): boolean => ingress.some(({ ip }) => ip === address);

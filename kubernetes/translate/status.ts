@@ -23,13 +23,26 @@ export interface Outcome {
   /** "served": a Vip has the Service's ports. "taken": another Service has the address. "unused": it has no Vip. */
   readonly use: "served" | "taken" | "unused";
   readonly problem: Problem | null;
+  /** True if the Service has changed its sharing key, and cannot leave the address yet. */
+  readonly isGuest?: boolean;
 }
+
+/**
+ * Facts that programs read from a status, and that the reason of its condition does not show. While one holds, it is a
+ * further condition, such as "ananta/SharingKeyChanged".
+ */
+const DETAILS = {
+  // Without this record, a rebuilt site could not tell which Service has to leave a shared address.
+  SharingKeyChanged: "the Service keeps its address only until it gets another one",
+} as const;
+type Detail = keyof typeof DETAILS;
 
 /** The status that a Service should have. */
 export interface Report {
   readonly ingress: readonly Ingress[];
   /** Null: the controller no longer serves the Service, and removes its condition. */
   readonly condition: (Problem & { readonly status: "True" | "False" }) | null;
+  readonly details?: readonly Detail[];
   readonly notices?: readonly Notice[];
 }
 
@@ -38,6 +51,11 @@ export const conditionType = (loadBalancerClass: string): string => `${loadBalan
 
 export const conditionOf = (service: Service, type: string): Condition | null =>
   service.conditions.find((condition) => condition.type === type) ?? null;
+
+const detailType = (readyType: string, detail: string): string => readyType.replace(/Ready$/, detail);
+
+export const hasDetail = (service: Service, loadBalancerClass: string, detail: Detail): boolean =>
+  conditionOf(service, detailType(conditionType(loadBalancerClass), detail)) !== null;
 
 /** True if a BGP session is missing. For a pool that names its routers, only the message shows that cause. */
 export const lacksSession = ({ reason, message }: Problem): boolean =>
@@ -89,6 +107,7 @@ export function reportOf(
   return {
     ingress: [...entries, ...further],
     condition: problem ? { status: "False", ...problem } : { status: "True", reason: "InForce", message },
+    details: outcomes.some(({ isGuest }) => isGuest) ? ["SharingKeyChanged"] : [],
   };
 }
 
@@ -162,13 +181,20 @@ function ipModeProblem({ ipMode, ports }: Service): Problem | null {
  * Returns the merge patch that gives the Service this status, or null if nothing changes. The patch replaces whole
  * lists, so it is conditional on the resource version. `now` is a time in RFC 3339.
  */
-export function patchOf(service: Service, { ingress, condition }: Report, type: string, now: string): object | null {
-  const before = conditionOf(service, type);
-  const lastTransitionTime = before?.status === condition?.status ? before?.lastTransitionTime : now;
-  const after = condition === null ? null : { type, ...condition, lastTransitionTime };
+export function patchOf(service: Service, report: Report, type: string, now: string): object | null {
+  const { ingress, condition, details = [] } = report;
+  const types = [type, ...Object.keys(DETAILS).map((detail) => detailType(type, detail))];
+  const before = service.conditions.filter((one) => types.includes(one.type));
+  const after = [
+    ...(condition === null ? [] : [{ type, ...condition }]),
+    ...details.map((reason) => ({ type: detailType(type, reason), status: "True", reason, message: DETAILS[reason] })),
+  ].map((one) => {
+    const former = conditionOf(service, one.type);
+    return { ...one, lastTransitionTime: former?.status === one.status ? former.lastTransitionTime : now };
+  });
   const finalizers = service.finalizers.filter((name) => name !== FINALIZER);
   if (isEqual([before, service.ingress, service.finalizers], [after, ingress, finalizers])) return null;
-  const conditions = [...service.conditions.filter((other) => other !== before), ...(after === null ? [] : [after])];
+  const conditions = [...service.conditions.filter((other) => !before.includes(other)), ...after];
   return {
     metadata: { resourceVersion: service.resourceVersion, finalizers },
     status: { loadBalancer: { ingress }, conditions },

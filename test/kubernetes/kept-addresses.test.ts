@@ -190,6 +190,47 @@ test("a Service whose move is refused gets the shared address back in a new site
   expect([scene.statusOf("b"), await served()]).toEqual([`InForce ${FIRST}`, [`${FIRST} 53 80`]]);
 });
 
+test("a Service that joins a key and conflicts there is served at its own address, also in a new site", async () => {
+  await start([FIRST, SECOND]);
+  const key = { "ananta/sharing-key": "k" };
+  await scene.create(onPort("a", 80, {}), onPort("b", 80, key));
+  await annotate("a", key);
+  await rebuild(false, [FIRST, SECOND]);
+  expect(statuses("a", "b")).toEqual([`SharingConflict ${FIRST}`, `InForce ${SECOND}`]);
+  expect(await served()).toEqual([`${FIRST} 80`, `${SECOND} 80`]);
+});
+
+test("a Service that the Managers refuse at a shared address keeps its own, and blocks no other", async () => {
+  await start();
+  const key = { "ananta/sharing-key": "k" };
+  await scene.create(onPort("a", 53, {}), onPort("b", 80, key));
+  const loadBalancerSourceRanges = (net: number) => Array.from({ length: 200 }, (_, n) => `198.${net}.${n}.7/32`);
+  await scene.patch("a", { spec: { loadBalancerSourceRanges: loadBalancerSourceRanges(18) } });
+  await scene.patch("b", { spec: { loadBalancerSourceRanges: loadBalancerSourceRanges(19) } });
+  await annotate("a", key);
+  await scene.patch("b", { spec: { ports: [{ protocol: "TCP", port: 81 }] } });
+  expect(statuses("a", "b")).toEqual([`Refused ${FIRST}`, `InForce ${SECOND}`]);
+  expect(await served()).toEqual([`${FIRST} 53`, `${SECOND} 81`]);
+});
+
+test("Services with one key move when all of them request it", async () => {
+  await start();
+  const key = { "ananta/sharing-key": "k" };
+  await scene.create(onPort("a", 53, key), onPort("b", 80, key));
+  await annotate("a", { [ADDRESSES]: SECOND });
+  expect([scene.statusOf("a"), await served()]).toEqual([`SharingConflict ${FIRST}`, [`${FIRST} 53 80`]]);
+  await annotate("b", { [ADDRESSES]: SECOND });
+  expect([scene.statusOf("a"), await served()]).toEqual([`InForce ${SECOND}`, [`${SECOND} 53 80`]]);
+});
+
+test("a request for another Service's address does not block the changes of that Service", async () => {
+  await start();
+  await scene.create(onPort("older", 53, { [ADDRESSES]: SECOND }), onPort("live", 80, { [ADDRESSES]: FIRST }));
+  await annotate("older", { [ADDRESSES]: FIRST });
+  await restart(() => scene.patch("live", { spec: { ports: [{ protocol: "TCP", port: 81 }] } }));
+  expect([scene.statusOf("live"), await served()]).toEqual([`InForce ${FIRST}`, [`${FIRST} 81`, `${SECOND} 53`]]);
+});
+
 describe.each(["ananta/sharing-key", "metallb.io/allow-shared-ip"])("with %s", (key) => {
   const edits = ["a", "b"].flatMap((name) => [null, "other"].map((value) => [name, value] as const));
   const split = (name: string) => (name === "a" ? [`${FIRST} 80`, `${SECOND} 53`] : [`${FIRST} 53`, `${SECOND} 80`]);
@@ -222,13 +263,17 @@ describe.each(["ananta/sharing-key", "metallb.io/allow-shared-ip"])("with %s", (
     expect(statuses("a", "b")).toEqual([`InForce ${SECOND}`, `InForce ${FIRST}`]);
   });
 
-  test("a Service that is left out and drops its key gets an address as soon as one is free", async () => {
-    await share([FIRST]);
-    await scene.patch("a", { spec: { ports: [{ protocol: "TCP", port: 80 }] } });
-    await annotate("a", { [key]: null });
-    await addAddress(SECOND);
-    expect(statuses("a", "b")).toEqual([`InForce ${SECOND}`, `InForce ${FIRST}`]);
-  });
+  test.each([false, true])(
+    "one that is left out and drops its key gets a free address; new site: %s",
+    async (isNew) => {
+      await share([FIRST]);
+      await scene.patch("a", { spec: { ports: [{ protocol: "TCP", port: 80 }] } });
+      await annotate("a", { [key]: null });
+      if (isNew) await rebuild(true);
+      await addAddress(SECOND);
+      expect(statuses("a", "b")).toEqual([`InForce ${SECOND}`, `InForce ${FIRST}`]);
+    },
+  );
 
   test("a Service that is left out does not take the port in a new site", async () => {
     await share([FIRST]);

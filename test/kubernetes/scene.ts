@@ -156,7 +156,8 @@ export class Scene {
   /** The reason of a Service's condition and its addresses: "InForce 203.0.113.10". */
   statusOf(name: string, api = this.api): string {
     const { conditions = [], ingress = [] } = this.service(name, api) ?? {};
-    return [...conditions.map(({ reason }) => reason), ...ingress.map(({ ip }) => ip)].join(" ");
+    const ready = conditions.filter(({ type }) => type.endsWith("/Ready"));
+    return [...ready.map(({ reason }) => reason), ...ingress.map(({ ip }) => ip)].join(" ");
   }
 
   /** Objects of the site, without the pool "foreign". */
