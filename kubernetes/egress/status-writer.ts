@@ -90,7 +90,9 @@ export class EgressStatusWriter {
     const problem = report === undefined ? this.#failure : report.problem;
     const who = pods === 0 ? "no pod is selected yet; pods will" : "the selected pods";
     const message = `${who} leave with ${addresses.join(" and ")}`;
-    const state = problem ? { status: "False", ...problem } : { status: "True", reason: "InForce", message };
+    const state = problem
+      ? { status: "False", reason: problem.reason, message: problem.message }
+      : { status: "True", reason: "InForce", message };
     const lastTransitionTime =
       before?.status === state.status ? before.lastTransitionTime : timestampOf(this.#env.clock);
     const condition = { type: "Ready", ...state, observedGeneration: generation, lastTransitionTime };

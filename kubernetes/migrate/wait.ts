@@ -6,7 +6,7 @@ import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Clock } from "../../lib/runtime/env.js";
 import { isServed, type Service } from "../translate/resources.js";
-import { conditionOf, conditionType, lacksSession } from "../translate/status.js";
+import { conditionOf, conditionType, hasDetail } from "../translate/status.js";
 import { checked } from "./documents.js";
 import { servicesIn } from "./services.js";
 import { get, type Kubectl } from "./sources.js";
@@ -21,7 +21,8 @@ export interface Progress {
 }
 
 const PAUSE_MS = 2_000;
-const DONE = ["InForce", "NoEndpoints"];
+/** A missing BGP session is expected: the former speakers still hold the sessions with the routers. */
+const DONE = ["InForce", "NoEndpoints", "NoBgpSession"];
 const CONTROLLERS = "--selector=app.kubernetes.io/name=ananta,app.kubernetes.io/component=controller";
 
 const container = z.object({ env: z.array(z.object({ name: z.string(), value: z.string().optional() })) });
@@ -69,8 +70,10 @@ function progressOf(services: readonly Service[], controllers: readonly Served[]
       service,
       isOurs: own !== undefined,
       condition,
-      // A missing BGP session is expected: the former speakers still hold the sessions with the routers.
-      isDone: !!condition && (DONE.includes(condition.reason) || lacksSession(condition)),
+      isDone:
+        !!condition &&
+        (DONE.includes(condition.reason) ||
+          (condition.reason === "CannotAnnounce" && hasDetail(service, own.loadBalancerClass, "NoBgpSession"))),
     };
   });
   return {

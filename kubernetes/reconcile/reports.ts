@@ -5,7 +5,7 @@ import type { Choice } from "../translate/backends.js";
 import { noticesOf } from "../translate/notices.js";
 import { isShortName } from "../translate/owner.js";
 import type { Service } from "../translate/resources.js";
-import { lacksSession, releaseOf, type Report, reportOf } from "../translate/status.js";
+import { releaseOf, type Report, reportOf } from "../translate/status.js";
 import { type Allocations, obsoleteOf } from "./allocation.js";
 import { outcomeOf, type PlannedFrontend } from "./frontends.js";
 import type { PassInput, Plan } from "./plan.js";
@@ -68,7 +68,7 @@ function ofServed(pass: Pass, service: Service, choice: Choice): ServiceResult {
   const isOld = outcomes.some(({ address }) => isShortName(site.vipAt(address ?? "")?.name ?? ""));
   const judged = isOld ? { ...service, staleRequest: null } : service;
   const status = reportOf(judged, choice, outcomes, [egressProblemOf(service.key), ...ofBackends]);
-  const lacksOnlySessions = outcomes.every(({ problem }) => problem === null || lacksSession(problem));
+  const lacksOnlySessions = outcomes.every(({ problem }) => problem === null || problem.lacksSession);
   const isEarly = lacksStatus && (lacksOnlySessions || status.condition?.status === "True");
   return {
     service,

@@ -68,8 +68,11 @@ const keyOfObject = (object: ApiObject): string => keyOf(kindOf(object), object.
 
 /** Returns the reason why clients cannot reach a Vip even if the MUXes have it, or null. */
 function networkProblemOf({ status }: EditableObject): Problem | null {
-  for (const { reason, message } of status?.conditions ?? []) {
-    if (["CannotAnnounce", "NoBgpSession", "NoReturnPath"].includes(reason)) return { reason, message };
+  const conditions = status?.conditions ?? [];
+  const lacksSession = conditions.some(({ reason }) => reason === "NoBgpSession");
+  for (const { reason, message } of conditions) {
+    if (["CannotAnnounce", "NoBgpSession"].includes(reason)) return { reason, message, lacksSession };
+    if (reason === "NoReturnPath") return { reason, message };
     if (reason === "MuxesDrained") return { reason: "CannotAnnounce", message };
     // The Vip's own message counts the seconds, and each change would be an Event.
     if (reason === "Withdrawn")

@@ -22,6 +22,8 @@ import { ANNOTATIONS, type Service } from "./resources.js";
 export interface Problem {
   readonly reason: string;
   readonly message: string;
+  /** True if the cause is a missing BGP session. For a pool that names its routers, `reason` does not show that. */
+  readonly lacksSession?: boolean;
 }
 
 /** A Service, or another resource that gets its addresses in the same way. */

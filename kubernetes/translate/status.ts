@@ -34,6 +34,8 @@ export interface Outcome {
 const DETAILS = {
   // Without this record, a rebuilt site could not tell which Service has to leave a shared address.
   SharingKeyChanged: "the Service keeps its address only until it gets another one",
+  // `migrate --wait` accepts this cause of CannotAnnounce.
+  NoBgpSession: "no MUX has a session with the routers that the address's pool names",
 } as const;
 type Detail = keyof typeof DETAILS;
 
@@ -57,13 +59,9 @@ const detailType = (readyType: string, detail: string): string => readyType.repl
 export const hasDetail = (service: Service, loadBalancerClass: string, detail: Detail): boolean =>
   conditionOf(service, detailType(conditionType(loadBalancerClass), detail)) !== null;
 
-/** True if a BGP session is missing. For a pool that names its routers, only the message shows that cause. */
-export const lacksSession = ({ reason, message }: Problem): boolean =>
-  reason === "NoBgpSession" || (reason === "CannotAnnounce" && message.includes(" has no BGP session for it with "));
-
 /** A missing BGP session ranks last: it is expected during a migration, and must not hide other problems. */
 export const firstProblem = (problems: readonly (Problem | null)[]): Problem | null =>
-  problems.find((one) => one && !lacksSession(one)) ?? problems.find(Boolean) ?? null;
+  problems.find((one) => one && !one.lacksSession) ?? problems.find(Boolean) ?? null;
 
 /** `all` has an outcome for each family of the Service, in order. `others` rank after its own problems. */
 export function reportOf(
@@ -106,8 +104,13 @@ export function reportOf(
   });
   return {
     ingress: [...entries, ...further],
-    condition: problem ? { status: "False", ...problem } : { status: "True", reason: "InForce", message },
-    details: outcomes.some(({ isGuest }) => isGuest) ? ["SharingKeyChanged"] : [],
+    condition: problem
+      ? { status: "False", reason: problem.reason, message: problem.message }
+      : { status: "True", reason: "InForce", message },
+    details: [
+      ...(outcomes.some(({ isGuest }) => isGuest) ? (["SharingKeyChanged"] as const) : []),
+      ...(problem?.reason === "CannotAnnounce" && problem.lacksSession ? (["NoBgpSession"] as const) : []),
+    ],
   };
 }
 

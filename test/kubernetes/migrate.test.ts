@@ -204,8 +204,8 @@ test.each([
   ["NoEndpoints", 0, "2 of 2"],
   ["AddressNotInPool", 3, "default/late: why\n"],
   ["CannotAnnounce", 3, "1 of 2"],
-  ["CannotAnnounce node1 has no BGP session for it with 10.0.0.1", 0, "2 of 2"],
-  ["CannotAnnounce node1 cannot use its interface, node2 has no BGP session for it", 3, "1 of 2"],
+  ["CannotAnnounce NoBgpSession", 0, "2 of 2"],
+  ["Uninstalled NoBgpSession", 3, "1 of 2"],
   ["NoBgpSession", 0, "2 of 2"],
   ["Pending", 3, "1 of 2"],
   ["Uninstalled", 3, "1 of 2"],
@@ -224,7 +224,9 @@ test.each([
     spec: { type: "LoadBalancer", ...spec },
     status: {
       loadBalancer: { ingress: [{ ip: "10.0.0.1" }] },
-      conditions: [{ type: "a.io.b/Ready", reason: said.split(" ")[0], message: said.includes(" ") ? said : "why" }],
+      conditions: said
+        .split(" ")
+        .map((one, at) => ({ type: `a.io.b/${at === 0 ? "Ready" : one}`, reason: one, message: "why" })),
     },
   });
   const kubectl = (_: string, kind: string): Promise<string> => {

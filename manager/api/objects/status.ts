@@ -30,6 +30,7 @@ type OwnStatus = Omit<ananta.v1.ObjectStatus.$Properties, "phase" | "updatedInde
 const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state: StateMachine) => OwnStatus } = {
   Vip: (vip, state) => {
     const unrouted = unroutedHosts(vip, state);
+    const reach = reachOf(vip, state);
     return {
       conditions: [
         announcement(vip, state),
@@ -37,9 +38,10 @@ const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state
         ...rulesInForce(vip, state),
         ...portsShared(vip, state),
         ...(unrouted === null ? [] : [fails("ReturnPath", "NoReturnPath", unrouted.problem)]),
+        ...(reach.lacksSession ? [fails("BgpSession", "NoBgpSession", reach.problem ?? "")] : []),
       ],
       unroutedHosts: [...(unrouted?.hosts ?? [])],
-      muxes: [...reachOf(vip, state).muxes],
+      muxes: [...reach.muxes],
       snat: vip.spec.outbound === null ? [] : state.snatUsageOf(vip.spec.address).map(wireUsage),
       natPorts: vip.natPorts.map((assigned) => ({ ...assigned })),
     };

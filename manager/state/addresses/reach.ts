@@ -13,6 +13,8 @@ export interface Reach {
   readonly problem: string | null;
   /** True if the only evidence of `problem` is lost test packets. A firewall may drop those and let clients pass. */
   readonly isUnsure?: boolean;
+  /** True if a MUX could announce the VIP, but lacks the BGP session with the routers that its pool names. */
+  readonly lacksSession?: boolean;
 }
 
 export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<StateMachine, "placed" | "muxes">): Reach {
@@ -23,6 +25,7 @@ export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<Sta
   if (places.length === 0) return none("none is on its network and fits spec.announce of its AddressPool");
   const muxes: string[] = [];
   const obstacles: string[] = [];
+  let lacksSession = false;
   for (const { mux: name, interfaces, routers } of places) {
     const mux = live.find((each) => each.name === name);
     const cause: AddressFault["cause"] | undefined = mux?.networks?.faults.find(
@@ -40,10 +43,14 @@ export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<Sta
     else if (mux.drain !== undefined) obstacles.push(`${name} is drained`);
     else if (cause === "link")
       obstacles.push(`${name} cannot use ${listed(interfaces) || "the interface of its routers"}`);
-    else if (cause === "router") obstacles.push(`${name} has no BGP session for it with ${listed(routers)}`);
-    else muxes.push(name);
+    else if (cause === "router") {
+      obstacles.push(`${name} has no BGP session for it with ${listed(routers)}`);
+      lacksSession = true;
+    } else muxes.push(name);
   }
-  return muxes.length > 0 ? { muxes, problem: null } : none(listed(obstacles));
+  return muxes.length > 0
+    ? { muxes, problem: null }
+    : { ...none(listed(obstacles)), ...(lacksSession && { lacksSession }) };
 }
 
 /**

@@ -1,6 +1,5 @@
 /** Three servers with a LAN. The first two are also in a DMZ, at interfaces with different names. */
 import { describe, expect, test } from "vitest";
-import { lacksSession } from "../../../kubernetes/translate/status.js";
 import type { DipId, LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { type AddressFault, ALL_ROUTED, type MuxInterface } from "../../../lib/dataplane/placement.js";
@@ -173,13 +172,12 @@ describe("an address for all BGP routers", () => {
   test.each([
     ["router", true],
     ["link", false],
-  ] as const)("of named routers that lacks its %s counts as a missing session in Kubernetes: %s", (cause, expected) => {
+  ] as const)("of named routers that lacks its %s has a condition about the session: %s", (cause, expected) => {
     const at = scene("bgp");
     at.site.configure(addressPool(ADDRESSES.dmz, { routers: ["10.30.0.1"], muxes: ["s1"] }));
     at.declare(1, { faults: [{ address: ip(ADDRESSES.dmz), cause }] });
-    const { reason, message } = at.status("dmz")?.conditions?.[0] ?? {};
-    expect(reason).toBe("CannotAnnounce");
-    expect(lacksSession({ reason: reason ?? "", message: message ?? "" })).toBe(expected);
+    const reasons = at.status("dmz")?.conditions?.map(({ reason }) => reason) ?? [];
+    expect([reasons[0], reasons.includes("NoBgpSession")]).toEqual(["CannotAnnounce", expected]);
   });
 });
 
