@@ -55,13 +55,19 @@ export class StatusWriter {
     const about = { apiVersion: "v1", kind: "Service", namespace, name, uid };
     const told = this.#told.get(key);
     const news = notices.filter(({ message }) => told?.uid !== uid || !told.messages.includes(message));
-    if (notices.length === 0) this.#told.delete(key);
-    else this.#told.set(key, { uid, messages: notices.map(({ message }) => message) });
+    if (told !== undefined || notices.length > 0)
+      this.#told.set(key, { uid, messages: notices.map(({ message }) => message) });
     for (const [reason, all] of groupBy(news, (notice) => notice.reason)) {
       const status = all.some(({ isWarning }) => isWarning) ? "False" : "True";
       const event = { status, reason, message: all.map(({ message }) => message).join("\n") };
-      // The queue retries a refused Event, but only while the Service has the notice.
-      const isDue = (): boolean => all.some(({ message }) => this.#told.get(key)?.messages.includes(message));
+      // The queue retries a refused Event while the Service has the notice. Only one report has AddressChanged, so
+      // that Event is retried while the Service exists.
+      const isDue = (): boolean => {
+        const now = this.#told.get(key);
+        return (
+          now?.uid === uid && (reason === "AddressChanged" || all.some((one) => now.messages.includes(one.message)))
+        );
+      };
       const send = async (): Promise<void> => (isDue() ? sendEvent(this.#env, this.#api, about, event) : undefined);
       this.#queue.set(`${key} ${event.message}`, send, "last");
     }
