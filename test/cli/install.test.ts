@@ -450,6 +450,19 @@ describe("restart", () => {
     expect((await server.run("restart")).code).toBe(1);
   });
 
+  test("still excuses a check that a new fault hides since an unfinished restart", async () => {
+    const server = await after(JOIN);
+    const notReady = { mux: { path: "the router does not deliver" } };
+    Object.assign(server, { notReady, failure: refusing("systemctl restart ananta-agent.service") });
+    expect((await server.run("restart")).code).toBe(1);
+    server.notReady = { mux: { view: "it has none" } };
+    server.failure = (change) => {
+      if (change.includes("restart ananta-mux")) server.notReady = notReady;
+      return null;
+    };
+    expect((await server.run("restart")).code).toBe(0);
+  });
+
   test("ends its own drain after a loss of power, or an agent that does not start", async () => {
     const server = Object.assign(await after(JOIN), { powerFor: 7 });
     await server.run("restart");
