@@ -46,11 +46,11 @@ async function start(): Promise<Running> {
   if (verb === "run") return (await import("./pods/runner.js")).startRunner(envOf("runner"), rest, startController);
   if (verb === "keep") return (await import("./pods/site-operator.js")).startSiteOperator(envOf("keeper"), rest);
   if (verb === "ca") process.exit(await (await import("./pods/site-operator.js")).runCaCommand(nodeClock, rest));
-  if (verb === "uninstalled") process.exit(await tellUninstalled(rest));
+  if (verb === "uninstalled") process.exit(await runUninstalled(rest));
   return startController(process.argv.slice(2));
 }
 
-async function tellUninstalled(argv: readonly string[]): Promise<number> {
+async function runUninstalled(argv: readonly string[]): Promise<number> {
   const own = controllerSettings.pick({ kubeconfig: true, loadBalancerClass: true });
   const { kubeconfig, loadBalancerClass } = readSettings(own, { argv, env: process.env });
   const api =

@@ -42,7 +42,7 @@ export class Election {
   #seen = { version: "", atMs: 0 };
   #term: { readonly end: AbortController; expiry: Timer } | null = null;
   /** Resolves when the work of all terms has ended. */
-  #worked: Promise<void> = Promise.resolve();
+  #workEnded: Promise<void> = Promise.resolve();
   /** Error of the last attempt to read or write the Lease; null: none. */
   problem: string | null = "the Lease has not been read yet";
 
@@ -75,7 +75,7 @@ export class Election {
     }
     const wasHolder = this.isHolder;
     this.#endTerm();
-    await this.#worked;
+    await this.#workEnded;
     if (wasHolder) await this.#free().catch(() => undefined); // otherwise it expires
   }
 
@@ -90,7 +90,7 @@ export class Election {
     const end = new AbortController();
     this.#term = { end, expiry };
     this.#env.log.info("this replica is active");
-    this.#worked = this.#worked.then(() => work(end.signal));
+    this.#workEnded = this.#workEnded.then(() => work(end.signal));
   }
 
   #endTerm(): void {

@@ -23,7 +23,7 @@ interface Request {
 }
 
 /** The waiting requests of one namespace. */
-interface Lane extends Readonly<Record<Rank | "failed", Set<Request>>> {
+interface NamespaceQueue extends Readonly<Record<Rank | "failed", Set<Request>>> {
   writers: number;
   isRepeating: boolean;
 }
@@ -35,7 +35,7 @@ export class WriteQueue {
   /** Requests that wait or run, by key. */
   readonly #newest = { first: new Map<string, Request>(), last: new Map<string, Request>() };
   /** Queues by namespace, in round-robin order. */
-  readonly #lanes = new Map<string, Lane>();
+  readonly #queues = new Map<string, NamespaceQueue>();
   #writers = 0;
 
   /** `failure` is the message to log when a request fails. */
@@ -55,59 +55,59 @@ export class WriteQueue {
    */
   set(key: string, send: Send | null, rank: Rank = "first"): void {
     const namespace = key.slice(0, key.indexOf("/") + 1);
-    const lane = this.#lanes.get(namespace) ?? newLane();
+    const queue = this.#queues.get(namespace) ?? newQueue();
     const former = this.#newest[rank].get(key);
-    if (former !== undefined) for (const waiting of [lane[rank], lane.failed]) waiting.delete(former);
+    if (former !== undefined) for (const waiting of [queue[rank], queue.failed]) waiting.delete(former);
     this.#newest[rank].delete(key);
     if (send === null) return;
     const request = { key, rank, send, failures: 0 };
     this.#newest[rank].set(key, request);
-    this.#lanes.set(namespace, lane);
-    lane[rank].add(request);
+    this.#queues.set(namespace, queue);
+    queue[rank].add(request);
     if (this.#writers < WRITERS_MAX) void this.#work();
   }
 
   async #work(): Promise<void> {
     this.#writers++;
     for (let next = this.#take(); next !== null && !this.#signal.aborted; next = this.#take()) {
-      const [lane, request] = next;
-      lane.writers++;
-      await this.#send(lane, request);
-      lane.writers--;
-      if (lane.failed.size > 0 && !lane.isRepeating) void this.#repeat(lane);
+      const [queue, request] = next;
+      queue.writers++;
+      await this.#send(queue, request);
+      queue.writers--;
+      if (queue.failed.size > 0 && !queue.isRepeating) void this.#repeat(queue);
     }
     this.#writers--;
   }
 
   /** Returns the next new request, and deletes the idle namespaces that it passes. */
-  #take(): readonly [Lane, Request] | null {
-    for (const [namespace, lane] of this.#lanes) {
-      const [request] = lane.first.size > 0 ? lane.first : lane.last;
-      if (request === undefined && lane.writers === 0 && !lane.isRepeating) this.#lanes.delete(namespace);
-      if (request === undefined || lane.writers >= NAMESPACE_WRITERS_MAX) continue;
-      lane[request.rank].delete(request);
-      this.#lanes.delete(namespace);
-      this.#lanes.set(namespace, lane);
-      return [lane, request];
+  #take(): readonly [NamespaceQueue, Request] | null {
+    for (const [namespace, queue] of this.#queues) {
+      const [request] = queue.first.size > 0 ? queue.first : queue.last;
+      if (request === undefined && queue.writers === 0 && !queue.isRepeating) this.#queues.delete(namespace);
+      if (request === undefined || queue.writers >= NAMESPACE_WRITERS_MAX) continue;
+      queue[request.rank].delete(request);
+      this.#queues.delete(namespace);
+      this.#queues.set(namespace, queue);
+      return [queue, request];
     }
     return null;
   }
 
   /** Retries failed requests, fewest failures first, so that a transient error does not wait behind permanent ones. */
-  async #repeat(lane: Lane): Promise<void> {
-    lane.isRepeating = true;
-    for (let failures = 1; lane.failed.size > 0;) {
+  async #repeat(queue: NamespaceQueue): Promise<void> {
+    queue.isRepeating = true;
+    for (let failures = 1; queue.failed.size > 0;) {
       if (failures > 0) await backOff(this.#env, failures, this.#signal);
-      if (this.#signal.aborted || lane.failed.size === 0) break;
-      const request = [...lane.failed].reduce((best, other) => (other.failures < best.failures ? other : best));
-      lane.failed.delete(request);
-      failures = (await this.#send(lane, request)) ? 0 : failures + 1;
+      if (this.#signal.aborted || queue.failed.size === 0) break;
+      const request = [...queue.failed].reduce((best, other) => (other.failures < best.failures ? other : best));
+      queue.failed.delete(request);
+      failures = (await this.#send(queue, request)) ? 0 : failures + 1;
     }
-    lane.isRepeating = false;
+    queue.isRepeating = false;
   }
 
   /** Returns false after a failure, once the server's `Retry-After` has passed. */
-  async #send(lane: Lane, request: Request): Promise<boolean> {
+  async #send(queue: NamespaceQueue, request: Request): Promise<boolean> {
     const { key, rank } = request;
     const isNewest = (): boolean => this.#newest[rank].get(key) === request;
     try {
@@ -117,7 +117,7 @@ export class WriteQueue {
         this.#env.log.warn(this.#failure, { resource: key, error: messageOf(caught) });
         request.failures++;
         await pause(this.#env.clock, retryAfterMsOf(caught), this.#signal);
-        if (isNewest()) lane.failed.add(request);
+        if (isNewest()) queue.failed.add(request);
         return false;
       }
     }
@@ -126,4 +126,10 @@ export class WriteQueue {
   }
 }
 
-const newLane = (): Lane => ({ first: new Set(), last: new Set(), failed: new Set(), writers: 0, isRepeating: false });
+const newQueue = (): NamespaceQueue => ({
+  first: new Set(),
+  last: new Set(),
+  failed: new Set(),
+  writers: 0,
+  isRepeating: false,
+});

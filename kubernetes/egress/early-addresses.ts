@@ -26,27 +26,27 @@ interface Waiting {
 export class EarlyAddresses {
   readonly #env: ControllerEnv;
   readonly #view: EgressView;
-  readonly #told: PodView;
+  readonly #podView: PodView;
   /** Pods on a node whose status has no address, by UID. */
   readonly #waiting = new Map<string, Waiting>();
   readonly #listeners: PodListener[] = [];
 
-  constructor(env: ControllerEnv, view: EgressView, told: PodView) {
+  constructor(env: ControllerEnv, view: EgressView, podView: PodView) {
     this.#env = env;
     this.#view = view;
-    this.#told = told;
-    told.subscribe((before, after) => {
+    this.#podView = podView;
+    podView.subscribe((before, after) => {
       const known = before && this.#completed(before);
       const { pod, sinceMs = env.clock.nowMs() } = this.#waiting.get(after?.uid ?? "") ?? {};
       this.#waiting.delete(before?.uid ?? "");
       if (after !== null && after.node !== null && Object.keys(after.addresses).length === 0)
         this.#waiting.set(after.uid, { pod: { ...after, addresses: pod?.addresses ?? {} }, sinceMs });
-      this.#tell(known, after && this.#completed(after));
+      this.#notifyListeners(known, after && this.#completed(after));
     });
   }
 
   get pods(): readonly Pod[] {
-    return [...this.#told.pods.values()].map((pod) => this.#completed(pod));
+    return [...this.#podView.pods.values()].map((pod) => this.#completed(pod));
   }
 
   subscribe(listener: PodListener): void {
@@ -72,7 +72,7 @@ export class EarlyAddresses {
     return this.#waiting.get(pod.uid)?.pod ?? pod;
   }
 
-  #tell(before: Pod | null, after: Pod | null): void {
+  #notifyListeners(before: Pod | null, after: Pod | null): void {
     for (const listener of this.#listeners) listener(before, after);
   }
 
@@ -107,7 +107,7 @@ export class EarlyAddresses {
       const after = { ...pod, addresses: Object.fromEntries(valid.map((ip) => [familyOf(ip), ip])) };
       if (isEqual(pod.addresses, after.addresses)) continue;
       this.#waiting.set(uid, { pod: after, sinceMs });
-      this.#tell(pod, after);
+      this.#notifyListeners(pod, after);
     }
   }
 }

@@ -53,12 +53,12 @@ export class Memberships {
   /** Policy from which `#selected` was computed; null: it is out of date, and so are all groups with rules. */
   #policy: Policy | null = null;
   readonly #selected = new Map<Rule, Set<Pod>>();
-  readonly #made = new Map<Rule, Membership>();
+  readonly #cache = new Map<Rule, Membership>();
   /**
    * A problem for each pod outside the configured pod networks, by UID. Pods without a rule count too: they show that
    * connections of the next selected pod will not be held, and connections to them would get a VIP as their source.
    */
-  readonly #strays = { ipv4: new Map<string, Problem>(), ipv6: new Map<string, Problem>() };
+  readonly #networkProblems = { ipv4: new Map<string, Problem>(), ipv6: new Map<string, Problem>() };
   /** Groups of the Services with a rule, as `outdate` last saw them. */
   #groups: readonly string[] = [];
 
@@ -69,13 +69,13 @@ export class Memberships {
     this.#pods = pods;
     pods.subscribe((before, after) => {
       const rules = [...this.#rulesOf(before), ...this.#rulesOf(after)];
-      const strays = this.#firstStrays();
+      const problems = this.#firstNetworkProblems();
       if (before !== null) for (const rule of rules) this.#selected.get(rule)?.delete(before);
       if (before !== null && before.uid !== after?.uid)
-        for (const family of FAMILIES) this.#strays[family].delete(before.uid);
+        for (const family of FAMILIES) this.#networkProblems[family].delete(before.uid);
       if (after !== null) this.#add(after);
-      for (const rule of rules) this.#made.delete(rule);
-      const concerned = isEqual(strays, this.#firstStrays()) ? rules : view.policy.rules;
+      for (const rule of rules) this.#cache.delete(rule);
+      const concerned = isEqual(problems, this.#firstNetworkProblems()) ? rules : view.policy.rules;
       for (const { key } of concerned) changed(this.groupOf(key));
     });
   }
@@ -98,15 +98,15 @@ export class Memberships {
   networkProblemOf(key: string): Problem | null {
     const rules = this.#view.policy.rules.filter((rule) => rule.key === key);
     if (rules.length > 0 && this.#policy === null) this.#selectAll();
-    const strays = this.#firstStrays();
-    return rules.flatMap(({ family }) => strays[family] ?? [])[0] ?? null;
+    const problems = this.#firstNetworkProblems();
+    return rules.flatMap(({ family }) => problems[family] ?? [])[0] ?? null;
   }
 
   /** `rule` must belong to the view's current policy. */
   of(rule: Rule): Membership {
     if (this.#policy === null) this.#selectAll();
-    const made = this.#made.get(rule) ?? this.#make(rule);
-    this.#made.set(rule, made);
+    const made = this.#cache.get(rule) ?? this.#make(rule);
+    this.#cache.set(rule, made);
     return made;
   }
 
@@ -124,8 +124,8 @@ export class Memberships {
   #selectAll(): void {
     const policy = (this.#policy = this.#view.policy);
     this.#selected.clear();
-    this.#made.clear();
-    for (const family of FAMILIES) this.#strays[family].clear();
+    this.#cache.clear();
+    for (const family of FAMILIES) this.#networkProblems[family].clear();
     for (const rule of policy.rules) this.#selected.set(rule, new Set());
     for (const pod of this.#pods.pods) this.#add(pod);
   }
@@ -137,13 +137,13 @@ export class Memberships {
       const address = isHostNetwork ? undefined : addresses[family];
       if (address !== undefined && this.#policy?.nodes === null && this.#policy.isOnNode(node, address) === false) {
         const message = `the pod at ${address} is outside podNetworks and the podCIDRs of node ${node ?? ""}, so new pods are not held; correct podNetworks`;
-        this.#strays[family].set(uid, { reason: "UnknownPodNetwork", message });
-      } else this.#strays[family].delete(uid);
+        this.#networkProblems[family].set(uid, { reason: "UnknownPodNetwork", message });
+      } else this.#networkProblems[family].delete(uid);
     }
   }
 
-  #firstStrays(): Readonly<Record<AddressFamily, Problem | undefined>> {
-    const [[ipv4], [ipv6]] = [this.#strays.ipv4.values(), this.#strays.ipv6.values()];
+  #firstNetworkProblems(): Readonly<Record<AddressFamily, Problem | undefined>> {
+    const [[ipv4], [ipv6]] = [this.#networkProblems.ipv4.values(), this.#networkProblems.ipv6.values()];
     return { ipv4, ipv6 };
   }
 

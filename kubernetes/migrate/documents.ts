@@ -42,25 +42,25 @@ export const selectors = z
 
 const KINDS = ["Service", "Node", "Namespace", "ConfigMap", "DaemonSet", "Deployment", "Pod"];
 
-/** Throws an error that names `place` and the wrong field. It never quotes a value, which may be a password. */
-export function checked<Schema extends z.ZodType>(schema: Schema, value: unknown, place: string): z.infer<Schema> {
+/** Throws an error that names `origin` and the wrong field. It never quotes a value, which may be a password. */
+export function checked<Schema extends z.ZodType>(schema: Schema, value: unknown, origin: string): z.infer<Schema> {
   const result = schema.safeParse(value);
   if (result.success) return result.data;
   const [{ path, message } = { path: [], message: "" }] = result.error.issues;
-  throw new AnantaError("INVALID_ARGUMENT", `${place}: ${path.length === 0 ? "" : `${path.join(".")}: `}${message}`);
+  throw new AnantaError("INVALID_ARGUMENT", `${origin}: ${path.length === 0 ? "" : `${path.join(".")}: `}${message}`);
 }
 
 export const titleOf = ({ kind, metadata }: Document): string => `${kind} ${metadata.name}`;
 
 /** Reads YAML or JSON. As in Kubernetes, a null field counts as absent. */
-export function valuesIn(text: string, place: string): readonly unknown[] {
+export function valuesIn(text: string, origin: string): readonly unknown[] {
   const withoutNull = (_: unknown, value: unknown): unknown => value ?? undefined;
   try {
     return [JSON.parse(text, withoutNull)];
   } catch {
     return parseAllDocuments(text, { merge: true, uniqueKeys: false }).map((one): unknown => {
       const [error] = one.errors;
-      const refusal = (what: string) => new AnantaError("INVALID_ARGUMENT", `${place}: ${what} is not valid YAML`);
+      const refusal = (what: string) => new AnantaError("INVALID_ARGUMENT", `${origin}: ${what} is not valid YAML`);
       if (error !== undefined) throw refusal(`line ${error.linePos?.[0].line ?? 1}`);
       try {
         return one.toJS({ reviver: withoutNull }) as unknown;
@@ -72,15 +72,15 @@ export function valuesIn(text: string, place: string): readonly unknown[] {
 }
 
 /** Returns the resources of the text that matter for a move, also those in a List. */
-export function documentsIn(text: string, place: string): readonly Document[] {
+export function documentsIn(text: string, origin: string): readonly Document[] {
   const head = document.pick({ apiVersion: true, kind: true }).extend({ items: z.array(z.unknown()).optional() });
   const unpack = (value: unknown): readonly Document[] => {
-    const { apiVersion, kind, items } = checked(head, value, `${place} is no resource of Kubernetes`);
+    const { apiVersion, kind, items } = checked(head, value, `${origin} is no resource of Kubernetes`);
     if (items !== undefined) return items.flatMap(unpack);
     const isWanted = apiVersion.startsWith("metallb.io/") || (/^(apps\/)?v1$/.test(apiVersion) && KINDS.includes(kind));
-    return isWanted ? [checked(document, value, `${place}: a ${kind}`)] : [];
+    return isWanted ? [checked(document, value, `${origin}: a ${kind}`)] : [];
   };
-  return valuesIn(text, place).flatMap((value) => (value === undefined || value === null ? [] : unpack(value)));
+  return valuesIn(text, origin).flatMap((value) => (value === undefined || value === null ? [] : unpack(value)));
 }
 
 export const ofKind = (documents: readonly Document[], kind: string): readonly Document[] =>

@@ -12,8 +12,8 @@ export const isClean = ({ findings, assessments }: Move): boolean =>
 export function reportLines({ source, findings, assessments, others }: Move): readonly string[] {
   const losing = assessments.filter(({ lost }) => lost.length > 0);
   const unready = assessments.filter(({ lost, problem }) => lost.length === 0 && problem !== null);
-  const holding = assessments.filter(({ service }) => service.ingress.some(({ ip }) => ip !== undefined));
-  const total = `${holding.length - losing.length} of ${holding.length} Services keep their addresses`;
+  const withAddress = assessments.filter(({ service }) => service.ingress.some(({ ip }) => ip !== undefined));
+  const total = `${withAddress.length - losing.length} of ${withAddress.length} Services keep their addresses`;
   return [
     ...section("No equivalent", [...findings.withoutEquivalent]),
     ...section(
@@ -29,6 +29,6 @@ export function reportLines({ source, findings, assessments, others }: Move): re
       others.map(({ key, loadBalancerClass }) => `${key} (${loadBalancerClass ?? "no class"})`),
     ),
     ...section("To do", [...findings.toDo]),
-    `From ${source}: ${holding.length === 0 ? "no Service with an address was read" : total}.`,
+    `From ${source}: ${withAddress.length === 0 ? "no Service with an address was read" : total}.`,
   ];
 }

@@ -48,12 +48,12 @@ async function readState(namespace: Namespace) {
   const pods = await namespace.list<OwnPod>("pods");
   const { items } = (await namespace.api.request("GET", NODES)) as { items: readonly RawNode[] };
   const nodes = new Map(items.map((node) => [node.metadata.name, readNode(node)]));
-  const strayKeeper = pods.find(
+  const orphanedKeeper = pods.find(
     ({ metadata, spec }) => metadata.labels?.[COMPONENT] === "keeper" && spec.nodeName && !nodes.has(spec.nodeName),
   );
   const hasSecret = (await namespace.get("secrets", CA_SECRET)) !== null;
   const hasMuxKey = trust.muxKeyOf === pin;
-  return { pin, generation, strayKeeper, hasSecret, hasMuxKey, nodes: progressOf(pin, pods, nodes) };
+  return { pin, generation, orphanedKeeper, hasSecret, hasMuxKey, nodes: progressOf(pin, pods, nodes) };
 }
 
 async function rotate(context: CaContext, before: State): Promise<State> {
@@ -85,10 +85,10 @@ async function rotate(context: CaContext, before: State): Promise<State> {
 }
 
 /** Throws if a rotation is unsafe. Unreachable Managers do not prevent it: a stolen key may be the cause. */
-async function checkRotation({ featureLevel }: CaContext, { strayKeeper }: State): Promise<void> {
+async function checkRotation({ featureLevel }: CaContext, { orphanedKeeper }: State): Promise<void> {
   const refuse = (message: string) => new AnantaError("FAILED_PRECONDITION", `nothing was changed: ${message}`);
-  if (strayKeeper !== undefined)
-    throw refuse(`the pod ${strayKeeper.metadata.name} of a deleted node could read the new key; wait for its end`);
+  if (orphanedKeeper !== undefined)
+    throw refuse(`the pod ${orphanedKeeper.metadata.name} of a deleted node could read the new key; wait for its end`);
   if (((await featureLevel()) ?? Infinity) < LEVEL_OF.keys)
     throw refuse(`a rotation needs feature level ${LEVEL_OF.keys}; run: ananta cluster upgrade`);
 }

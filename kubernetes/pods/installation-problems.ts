@@ -88,10 +88,14 @@ async function podProblems(namespace: Namespace): Promise<readonly string[]> {
 }
 
 /** Keeps the problems that two polls in a row found. A reported wording stays until a new one appears twice. */
-function lastingOf(found: readonly string[], before: readonly string[], told: readonly string[]): readonly string[] {
+function lastingOf(
+  found: readonly string[],
+  before: readonly string[],
+  reported: readonly string[],
+): readonly string[] {
   const lasting = found.flatMap((text) => {
     const isAlike = (other: string): boolean => other.split(":")[0] === text.split(":")[0];
-    return before.includes(text) ? text : (told.find(isAlike) ?? before.find(isAlike) ?? []);
+    return before.includes(text) ? text : (reported.find(isAlike) ?? before.find(isAlike) ?? []);
   });
   return [...new Set(lasting)];
 }
@@ -103,17 +107,17 @@ export async function followInstallation(
   signal: AbortSignal,
   changed: (problems: InstallationProblems) => unknown,
 ): Promise<void> {
-  let [told, before]: [InstallationProblems | null, readonly string[]] = [null, []];
+  let [reported, before]: [InstallationProblems | null, readonly string[]] = [null, []];
   while (!signal.aborted) {
     let isNew = false;
     try {
       const [found, state] = await Promise.all([podProblems(namespace), namespace.get("configmaps", STATE_MAP)]);
       const { [ADDRESSES_PROBLEM]: addresses = null, [MANAGERS_PROBLEM]: managers } = state?.data ?? {};
-      const lasting = lastingOf(found, before, told?.pods ?? []);
+      const lasting = lastingOf(found, before, reported?.pods ?? []);
       const problems = { pods: [...lasting.slice(0, PROBLEMS_MAX), ...(managers ? [managers] : [])], addresses };
       [isNew, before] = [found.length > 0, found];
-      if (!isEqual(problems, told)) await changed(problems);
-      told = problems;
+      if (!isEqual(problems, reported)) await changed(problems);
+      reported = problems;
     } catch (caught) {
       env.log.debug("cannot look at the pods of the chart", { error: messageOf(caught) });
     }

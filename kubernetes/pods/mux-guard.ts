@@ -39,11 +39,11 @@ export function writeGuard(uplink: string, own: readonly string[]): Promise<unkn
       cidr === null || cidr === hostPrefix(address as IpAddress) ? [] : { address, cidr },
     );
   const quoted = nftString(uplink);
-  const rules = (exempt: readonly { address: string }[], match: typeof to, stray: string): readonly string[] => [
+  const rules = (exempt: readonly { address: string }[], match: typeof to, condition: string): readonly string[] => [
     "ct state established,related accept",
     ...[...new Set([...own, ...exempt.map(({ address }) => address)])].map((address) => `${match(address)} accept`),
     ...[...(quoted === null ? [] : [`iifname ${quoted}`]), ...subnets.map(({ cidr }) => match(cidr))].map(
-      (guarded) => `${guarded} ${stray} tcp flags & syn == 0 drop`,
+      (guarded) => `${guarded} ${condition} tcp flags & syn == 0 drop`,
     ),
   ];
   const chain = (name: string, hook: string, lines: readonly string[]): readonly string[] => [

@@ -79,7 +79,7 @@ export async function startSiteOperator(env: ControllerEnv, argv: readonly strin
   };
   const backUp = (): (() => boolean) => {
     rounds.wake();
-    return managers.backups.urge();
+    return managers.backups.request();
   };
   const issue = async (key: string): Promise<string> => (await clusterCa.issue(IDENTITY, publicKeyOf(key))).certificate;
   const every = (ms: number, event: string, round: () => Promise<void>): void =>

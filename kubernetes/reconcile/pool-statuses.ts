@@ -30,7 +30,7 @@ export class PoolStatuses {
   readonly #changed: (group: string | null) => void;
   readonly #pools = new Map<string, PoolStatus>();
   /** Pools with a watch event since the running listing began, which may be stale for them. Null: none runs. */
-  #heard: Set<string> | null = null;
+  #changedWhileListing: Set<string> | null = null;
 
   /** Calls `changed` with the group of each pool whose status has changed; null for a pool of all groups. */
   constructor(
@@ -71,7 +71,7 @@ export class PoolStatuses {
         event: ({ type, object }) => {
           const name = object?.metadata?.name;
           if (!object || !name) return;
-          this.#heard?.add(name);
+          this.#changedWhileListing?.add(name);
           if (type === "deleted") this.#pools.delete(name);
           else this.#put(name, object);
         },
@@ -81,14 +81,14 @@ export class PoolStatuses {
 
   /** Lists the pools. Calls must not overlap. */
   async refresh(): Promise<void> {
-    const heard = (this.#heard = new Set());
+    const changed = (this.#changedWhileListing = new Set());
     const options = { selector: ownerSelector(this.#owner) };
     const pools = await this.#client
       .list("BackendPool", this.#owner.tenant, options)
-      .finally(() => (this.#heard = null));
+      .finally(() => (this.#changedWhileListing = null));
     const listed = new Map(pools.map((pool) => [pool.metadata?.name ?? "", pool]));
-    for (const name of this.#pools.keys()) if (!listed.has(name) && !heard.has(name)) this.#pools.delete(name);
-    for (const [name, pool] of listed) if (!heard.has(name)) this.#put(name, pool);
+    for (const name of this.#pools.keys()) if (!listed.has(name) && !changed.has(name)) this.#pools.delete(name);
+    for (const [name, pool] of listed) if (!changed.has(name)) this.#put(name, pool);
   }
 
   #put(name: string, pool: EditableObject): void {

@@ -47,18 +47,18 @@ export class ReadinessGates {
   /** Call when the cluster has been read completely. With a Service missing, gates would open too early. */
   start(): void {
     const { pods } = this.#input.cluster;
-    pods.subscribe((_, after) => this.#judge([after]));
-    this.#judge(pods.pods.values());
+    pods.subscribe((_, after) => this.#check([after]));
+    this.#check(pods.pods.values());
   }
 
   /** Checks the gates again that wait for these groups. */
   review(groups: readonly string[]): void {
     const uids = new Set(groups.flatMap((group) => [...(this.#held.get(group) ?? [])]));
     for (const group of groups) this.#held.delete(group);
-    this.#judge([...uids].map((uid) => this.#input.cluster.pod(uid)));
+    this.#check([...uids].map((uid) => this.#input.cluster.pod(uid)));
   }
 
-  #judge(pods: Iterable<Pod | null>): void {
+  #check(pods: Iterable<Pod | null>): void {
     const { owner, cluster } = this.#input;
     const known = new Map<Service, Admitted>();
     for (const pod of pods) {

@@ -83,7 +83,7 @@ export class Reconciler {
   readonly #egress: PlanInput;
   readonly #egressStatuses: EgressStatusWriter;
   /** Loops that run beside the passes. */
-  readonly #beside: readonly (() => Promise<void>)[];
+  readonly #backgroundLoops: readonly (() => Promise<void>)[];
   readonly #marked = new Set<string>();
   readonly #unsettled = new Set<string>();
   /** Ends the wait for marked groups. */
@@ -137,7 +137,7 @@ export class Reconciler {
       missing.problemOf(key);
     this.#egress = { owner, view, memberships, site, problemOf };
     this.#egressStatuses = new EgressStatusWriter(env, api, view);
-    this.#beside = [
+    this.#backgroundLoops = [
       () => pools.run(signal),
       () =>
         followBypass(env, api, signal, (problem) => {
@@ -182,7 +182,7 @@ export class Reconciler {
     await this.#resting.load();
     await runAll([this.#input.cluster, this.#egress.view], this.#signal, () => {
       this.#gates.start();
-      working = Promise.all([this.#runPasses(), this.#runResyncs(), ...this.#beside.map((run) => run())]); // (R1)
+      working = Promise.all([this.#runPasses(), this.#runResyncs(), ...this.#backgroundLoops.map((run) => run())]); // (R1)
     });
     await working;
   }

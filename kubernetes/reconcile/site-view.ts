@@ -22,7 +22,7 @@ import type { Log } from "../../lib/runtime/env.js";
 import { type AddressPools, readAddressPools } from "../translate/address-pools.js";
 import type { Attempt } from "../translate/frontend.js";
 import { groupIn, NAMESPACE_LABEL, type Owner, ownerSelector, owns, SHARING_LABEL } from "../translate/owner.js";
-import type { Place, Problem } from "../translate/placement.js";
+import type { VipAddress, Problem } from "../translate/placement.js";
 import { sendInBatches } from "./batches.js";
 import { MultiIndex } from "./multi-index.js";
 import type { RestingAddresses } from "./resting-addresses.js";
@@ -42,7 +42,7 @@ interface Stored {
   readonly vip: StoredVip | null;
 }
 
-export interface StoredVip extends Place {
+export interface StoredVip extends VipAddress {
   readonly group: string;
   /** Null for the Vip of an EgressAddress. */
   readonly namespace: string | null;
@@ -338,11 +338,11 @@ export class SiteView {
       ...new Set(pools.map((pool) => keyOf("BackendPool", pool))),
       ...(spec.securityGroups ?? []).map((group) => keyOf("SecurityGroup", group)),
     ];
-    const place = { name, address: spec.address ?? "", addressPool: spec.addressPool ?? "" };
+    const vipAddress = { name, address: spec.address ?? "", addressPool: spec.addressPool ?? "" };
     return {
       ...stored,
       vip: {
-        ...place,
+        ...vipAddress,
         group: groupIn(this.#owner, object) ?? "",
         namespace: metadata?.labels?.[NAMESPACE_LABEL] ?? null,
         sharingId: metadata?.labels?.[SHARING_LABEL] ?? null,

@@ -16,7 +16,7 @@ export class StatusWriter {
   /** Last report for each version of a Service. A second patch of the same version would fail with a conflict. */
   readonly #reports = new WeakMap<Service, Report>();
   /** Notices posted or queued, by the Service's key. A notice that disappears and returns is posted again. */
-  readonly #told = new Map<string, { readonly uid: string; readonly messages: readonly string[] }>();
+  readonly #notices = new Map<string, { readonly uid: string; readonly messages: readonly string[] }>();
 
   constructor(env: ControllerEnv, api: KubernetesApi, conditionType: string, signal: AbortSignal) {
     this.#env = env;
@@ -36,34 +36,34 @@ export class StatusWriter {
   write(service: Service, report: Report): void {
     if (isEqual(this.#reports.get(service), report)) return;
     this.#reports.set(service, report);
-    this.#notify(service, report);
+    this.#postNotices(service, report);
     const now = timestampOf(this.#env.clock);
     const patch = patchOf(service, report, this.#conditionType, now);
     const path = `/api/v1/namespaces/${service.namespace}/services/${service.name}/status`;
     this.#queue.set(
       service.key,
-      patch && (() => this.#api.request("PATCH", path, patch).then(() => this.#tell(service, report))),
+      patch && (() => this.#api.request("PATCH", path, patch).then(() => this.#postChange(service, report))),
     );
   }
 
   /** Forgets the notices of the Services that have gone. */
   prune(exists: (key: string) => boolean): void {
-    for (const key of this.#told.keys()) if (!exists(key)) this.#told.delete(key);
+    for (const key of this.#notices.keys()) if (!exists(key)) this.#notices.delete(key);
   }
 
-  #notify({ key, namespace, name, uid }: Service, { notices = [] }: Report): void {
+  #postNotices({ key, namespace, name, uid }: Service, { notices = [] }: Report): void {
     const about = { apiVersion: "v1", kind: "Service", namespace, name, uid };
-    const told = this.#told.get(key);
-    const news = notices.filter(({ message }) => told?.uid !== uid || !told.messages.includes(message));
-    if (told !== undefined || notices.length > 0)
-      this.#told.set(key, { uid, messages: notices.map(({ message }) => message) });
-    for (const [reason, all] of groupBy(news, (notice) => notice.reason)) {
+    const known = this.#notices.get(key);
+    const added = notices.filter(({ message }) => known?.uid !== uid || !known.messages.includes(message));
+    if (known !== undefined || notices.length > 0)
+      this.#notices.set(key, { uid, messages: notices.map(({ message }) => message) });
+    for (const [reason, all] of groupBy(added, (notice) => notice.reason)) {
       const status = all.some(({ isWarning }) => isWarning) ? "False" : "True";
       const event = { status, reason, message: all.map(({ message }) => message).join("\n") };
       // The queue retries a refused Event while the Service has the notice. Only one report has AddressChanged, so
       // that Event is retried while the Service exists.
       const isDue = (): boolean => {
-        const now = this.#told.get(key);
+        const now = this.#notices.get(key);
         return (
           now?.uid === uid && (reason === "AddressChanged" || all.some((one) => now.messages.includes(one.message)))
         );
@@ -73,7 +73,7 @@ export class StatusWriter {
     }
   }
 
-  #tell(service: Service, { condition }: Report): void {
+  #postChange(service: Service, { condition }: Report): void {
     const { key, namespace, name, uid } = service;
     const before = conditionOf(service, this.#conditionType);
     if (condition === null || condition.message === before?.message) return;

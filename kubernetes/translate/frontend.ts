@@ -7,7 +7,7 @@
 import { type ApiObject, RuleProtocol } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import { groupLabels, metadataOf, nameOf, NAMESPACE_LABEL, type Owner, SHARING_LABEL, titleOf } from "./owner.js";
-import type { Candidate, Place, Problem, Request } from "./placement.js";
+import type { Candidate, VipAddress, Problem, Request } from "./placement.js";
 import type { Service, ServicePort } from "./resources.js";
 import { sharingIdOf } from "./sharing.js";
 import { peersOf, securityRules } from "./source-ranges.js";
@@ -117,7 +117,7 @@ function portConflict(own: readonly Listener[], taken: readonly Listener[]): Pro
   };
 }
 
-function objectsOf(input: FrontendInput, listeners: readonly Listener[], vip: Place): ApiObject[] {
+function objectsOf(input: FrontendInput, listeners: readonly Listener[], vip: VipAddress): ApiObject[] {
   const { owner, family, labelled } = input;
   const labels = { [NAMESPACE_LABEL]: labelled.namespace };
   const byPort = [...listeners].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));

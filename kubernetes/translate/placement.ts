@@ -43,13 +43,13 @@ export interface Request {
 }
 
 /** The name of a Vip, with the address and AddressPool that it has or requests. */
-export interface Place extends Request {
+export interface VipAddress extends Request {
   readonly name: string;
 }
 
 export interface Addresses {
   /** Vips that the Service's group has in this family. There are two while one replaces the other. */
-  readonly stored: readonly Place[];
+  readonly stored: readonly VipAddress[];
   readonly pools: AddressPools;
   /** Addresses that Services of the namespace have released, the oldest first. */
   releasedBy(namespace: string): readonly string[];
@@ -58,7 +58,7 @@ export interface Addresses {
 }
 
 /** A Vip to request from the Managers. */
-export interface Candidate extends Place {
+export interface Candidate extends VipAddress {
   /** "spare": fulfils the request, but its refusal is not reported (P5). "fallback": the present address (P2). */
   readonly rank: "wanted" | "spare" | "fallback";
   /** True if this restores the Vip of the address in the status (P3). False if another Service has had that address. */
@@ -102,9 +102,9 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
   const present = addresses.stored.find(({ address }) => hasAddress(service, address));
   const stored = present === undefined ? addresses.stored : [present, ...addresses.stored];
   const request = requestOf(service, family);
-  const own = stored.length > 0 ? stored : formerPlaces(service, family, addresses);
+  const own = stored.length > 0 ? stored : formerVips(service, family, addresses);
   const isFormer = stored.length === 0 && !isTakenIn(service, family);
-  const ranked = (vip: Place, rank: Candidate["rank"]): Candidate => ({ ...vip, rank, isFormer });
+  const ranked = (vip: VipAddress, rank: Candidate["rank"]): Candidate => ({ ...vip, rank, isFormer });
   const fallbacks = own.slice(0, 1).map((vip) => ranked(vip, "fallback"));
   if ("reason" in request) return { candidates: fallbacks, problem: request };
   const kept = own.find((vip) => fulfils(vip, request, addresses));
@@ -117,7 +117,7 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
   const former = formerAddress(service, family);
   if (former !== undefined && own.length === 0 && request.address === "")
     return { candidates: [], problem: notServed(service, former, notInPool(service, former, addresses.pools)) }; // (P6)
-  const fresh = freshPlaces(service, request, family, addresses);
+  const fresh = newVips(service, request, family, addresses);
   return "reason" in fresh
     ? { candidates: fallbacks, problem: fresh }
     : { candidates: [...fresh, ...fallbacks], problem: null };
@@ -147,7 +147,7 @@ export const listedPorts = (service: Requester, family: AddressFamily): readonly
 export const isTakenIn = (service: Requester, family: AddressFamily): boolean =>
   entryOf(service, family)?.ipMode === "Proxy" && listedPorts(service, family).length === 0;
 
-function formerPlaces(service: Requester, family: AddressFamily, addresses: Addresses): readonly Place[] {
+function formerVips(service: Requester, family: AddressFamily, addresses: Addresses): readonly VipAddress[] {
   const address = formerAddress(service, family);
   if (address === undefined) return [];
   // (P1) The Managers check an address against the pool that its Vip names.
@@ -156,7 +156,7 @@ function formerPlaces(service: Requester, family: AddressFamily, addresses: Addr
   return addressPool === null ? [] : [{ address, addressPool, name: addresses.nameFor({ address, addressPool }) }];
 }
 
-function freshPlaces(
+function newVips(
   service: Requester,
   request: Request,
   family: AddressFamily,

@@ -2,7 +2,7 @@
 import { expect, test, vi } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { timestampOf } from "../../kubernetes/pause.js";
-import { placesOf } from "../../kubernetes/pods/managers/places.js";
+import { eligibleNodesOf } from "../../kubernetes/pods/managers/places.js";
 import { labelsOf } from "../../kubernetes/pods/namespace.js";
 import { createRandom } from "../../lib/core/random.js";
 import { testSeed } from "../kit/virtual-world.js";
@@ -245,7 +245,7 @@ test("an urgent change is saved without the pause that a large backup earns", as
   const scene = await siteOn(1, { replicas: 1 });
   scene.apply("x".repeat(1_000_000));
   await scene.pass(6);
-  const isSaved = scene.siteOperator.backups.urge();
+  const isSaved = scene.siteOperator.backups.request();
   expect(isSaved()).toBe(false);
   await scene.pass(6);
   expect(isSaved()).toBe(true);
@@ -297,19 +297,19 @@ test("an installation of release 0.3.0 that has never got its volumes becomes a 
   expect([scene.all(CLAIMS), scene.all("statefulsets")]).toMatchObject([[], [{ spec: { replicas: 0 } }]]);
 });
 
-test("places follow labels, taints and cordons", () => {
+test("eligible nodes follow labels, taints and cordons", () => {
   const scene = new ManagerScene(1);
   scene.setNode("tainted", { taints: [{ key: "role", value: "db", effect: "NoSchedule" }], labels: { disk: "ssd" } });
   scene.setNode("cordoned", { isCordoned: true });
-  expect(placesOf({ tolerations: [{ key: "role", value: "web" }] }, scene.nodes)).toEqual(["node1"]);
-  expect(placesOf({ tolerations: [{ operator: "Exists" }] }, scene.nodes)).toEqual(["node1", "tainted"]);
+  expect(eligibleNodesOf({ tolerations: [{ key: "role", value: "web" }] }, scene.nodes)).toEqual(["node1"]);
+  expect(eligibleNodesOf({ tolerations: [{ operator: "Exists" }] }, scene.nodes)).toEqual(["node1", "tainted"]);
   const matchFields = [{ key: "metadata.name", operator: "NotIn", values: ["node1"] }] as const;
   const nodeAffinity = { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms: [{ matchFields }] } };
-  expect(placesOf({ tolerations: [{ operator: "Exists" }], affinity: { nodeAffinity } }, scene.nodes)).toEqual([
+  expect(eligibleNodesOf({ tolerations: [{ operator: "Exists" }], affinity: { nodeAffinity } }, scene.nodes)).toEqual([
     "tainted",
   ]);
   const chosen = { tolerations: [{ key: "role", value: "db" }], nodeSelector: { disk: "ssd" } };
-  expect(placesOf(chosen, scene.nodes)).toEqual(["tainted"]);
+  expect(eligibleNodesOf(chosen, scene.nodes)).toEqual(["tainted"]);
 });
 
 test.each(Array.from({ length: 12 }, (_, run) => run))(

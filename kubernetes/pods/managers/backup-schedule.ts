@@ -5,7 +5,7 @@ import { timestampOf } from "../../pause.js";
 import type { Namespace } from "../namespace.js";
 import { saveBackup } from "./backups.js";
 import type { ManagerRecord } from "./record.js";
-import type { Holding, Site } from "./site.js";
+import type { ReplicaState, Site } from "./site.js";
 
 /** Bounds of the time in ms between two backups. */
 const GAP_MS = { min: 5_000, max: 3_600_000 };
@@ -40,7 +40,7 @@ export class BackupSchedule {
   }
 
   /** Requests a backup after the minimum gap. The returned function tells whether that backup has been made. */
-  urge(): () => boolean {
+  request(): () => boolean {
     this.#saved.gapMs = GAP_MS.min;
     const change = ++this.#changes;
     return () => this.#saved.changes >= change;
@@ -51,21 +51,21 @@ export class BackupSchedule {
     const ageMs = this.#clock.nowMs() - this.#saved.atMs;
     if (ageMs < this.#saved.gapMs && !isLast) return;
     const changes = this.#changes;
-    const holding = await this.#site.newest();
-    if (holding === null) return;
-    const outline = `${holding.epoch} ${record.nextId} ${holding.outline}`;
+    const state = await this.#site.newest();
+    if (state === null) return;
+    const outline = `${state.epoch} ${record.nextId} ${state.outline}`;
     if (!this.isPending && outline === this.#saved.outline && ageMs < GAP_MS.max) return;
     this.#saved = { ...this.#saved, changes: -1, atMs: this.#clock.nowMs() }; // a retry also waits for the gap
-    const gapMs = Math.max(GAP_MS.min, (await this.save(holding, record)) / BYTES_PER_MS);
+    const gapMs = Math.max(GAP_MS.min, (await this.save(state, record)) / BYTES_PER_MS);
     this.#saved = { changes, outline, atMs: this.#clock.nowMs(), gapMs };
   }
 
   /** Downloads and stores a backup. Resolves with its size in bytes. */
-  async save(holding: Holding, { nextId }: ManagerRecord): Promise<number> {
-    const { clusterId, epoch, index } = holding;
+  async save(state: ReplicaState, { nextId }: ManagerRecord): Promise<number> {
+    const { clusterId, epoch, index } = state;
     const facts = { clusterId, epoch, index, nextId, savedAt: timestampOf(this.#clock) };
     try {
-      const bytes = await holding.download();
+      const bytes = await state.download();
       await saveBackup(this.#namespace, facts, bytes);
       this.#failure = null;
       return bytes.length;

@@ -21,7 +21,7 @@ import { type Member, RECORD_MAP, recordIn, replicaOf, writeRecord } from "./rec
 const DISK_FILE = "volume-id";
 const BACKUP_FOLDER = "/run/ananta-backup";
 
-interface Place {
+interface DiskOptions {
   readonly clusterId: string;
   readonly nodeId: number;
   /** Folder of the site on the pod's volume. */
@@ -36,7 +36,10 @@ interface ReplicaSettings {
 export const hasDisk = ({ dataFolder }: ReplicaSettings): boolean => existsSync(join(dataFolder, DISK_FILE));
 
 /** Rejects if this pod must not run a Manager. The keeper then replaces it. */
-export async function openDisk(namespace: Namespace, { clusterId, nodeId, folder }: Place): Promise<ReplicaSettings> {
+export async function openDisk(
+  namespace: Namespace,
+  { clusterId, nodeId, folder }: DiskOptions,
+): Promise<ReplicaSettings> {
   // A volume may have served another Manager before. Release 0.3.0 used the site's folder itself.
   const own = join(folder, `replica-${nodeId}`);
   const settingsFile = `settings-${nodeId}.json`;

@@ -11,7 +11,7 @@ import { BackupSchedule } from "./backup-schedule.js";
 import { lead, newestBackup } from "./backups.js";
 import { firstRecord, nextEpoch } from "./epochs.js";
 import { referenceTo, type Storage, WORKLOAD } from "./manifests.js";
-import { placesOf } from "./places.js";
+import { eligibleNodesOf } from "./places.js";
 import { crowdedNodes, minAvailable, type Situation, type Step, stepWithoutQuorum, stepWithQuorum } from "./plan.js";
 import { type ManagerRecord, newMember, podNameOf, RECORD_MAP, recordIn, writeRecord } from "./record.js";
 import type { Site } from "./site.js";
@@ -122,9 +122,9 @@ export class ManagerSet {
       const sinceMs = this.#downSinceMs.get(one.id);
       return { ...one, downMs: sinceMs === undefined ? null : nowMs - sinceMs };
     });
-    const places = placesOf(workload.template.template.spec, nodes);
+    const eligibleNodes = eligibleNodesOf(workload.template.template.spec, nodes);
     const maySpread = nowMs - this.#crowdedAtMs >= SPREAD_MS;
-    return { map, workload, situation: { record, members, replicas, volumes, places, maySpread } };
+    return { map, workload, situation: { record, members, replicas, volumes, eligibleNodes, maySpread } };
   }
 
   async #plan({ workload, situation }: Round): Promise<Step> {
@@ -155,11 +155,16 @@ export class ManagerSet {
         return;
       case "note":
         return write(step.record);
-      case "enlist": {
+      case "create": {
         const id = record.nextId;
         const member = newMember({ id, start: "join", peers: [...record.voters, id], hasClaim: volumes });
         await write({ nextId: id + 1, members: [...record.members, member] });
-        return this.#tell(round, "True", "ManagerJoins", `${podNameOf(id)} joins as Manager ${id}: ${step.reason}`);
+        return this.#postEvent(
+          round,
+          "True",
+          "ManagerJoins",
+          `${podNameOf(id)} joins as Manager ${id}: ${step.reason}`,
+        );
       }
       case "add":
         return site.add(step.id);
@@ -203,7 +208,7 @@ export class ManagerSet {
         ? "without a backup. Lost: all objects that were applied by hand"
         : `from ${origin}. Lost: changes by hand after index ${backup.index}`;
     const message = `The disks of ${lost} are gone. Epoch ${next.epoch} begins ${source}, and the history.`;
-    await this.#tell(round, "False", "SiteRebuilt", message);
+    await this.#postEvent(round, "False", "SiteRebuilt", message);
   }
 
   async #reportUnread(cause: string): Promise<void> {
@@ -221,7 +226,7 @@ export class ManagerSet {
       this.#env.log.info("the Managers are not settled", { reason: text });
     } else if (round !== null && !this.#problem.isPosted && nowMs - this.#problem.sinceMs >= STUCK_MS) {
       this.#problem.isPosted = true;
-      await this.#tell(round, "False", "ManagersWaiting", text);
+      await this.#postEvent(round, "False", "ManagersWaiting", text);
     }
   }
 
@@ -238,7 +243,7 @@ export class ManagerSet {
     this.#published = text;
   }
 
-  #tell({ workload }: Round, status: "True" | "False", reason: string, message: string): Promise<void> {
+  #postEvent({ workload }: Round, status: "True" | "False", reason: string, message: string): Promise<void> {
     const { api, name: namespace } = workload.namespace;
     this.#env.log[status === "True" ? "info" : "warn"]("an Event about the Managers", { reason, message });
     return postEvent(this.#env, api, { ...referenceTo(workload.template), namespace }, { status, reason, message });

@@ -21,7 +21,7 @@ export interface Placement {
 const fits = ({ matchExpressions, matchFields }: Term, { name, labels }: ClusterNode): boolean =>
   matches({ matchExpressions }, labels) && matches({ matchExpressions: matchFields }, { "metadata.name": name });
 
-export function placesOf(
+export function eligibleNodesOf(
   { nodeSelector = {}, affinity, tolerations = [] }: Placement,
   nodes: Nodes,
 ): readonly string[] {

@@ -18,7 +18,7 @@ const DRAIN_MS = 120_000;
 const REBUILD_MS = 10_000;
 
 /** A member, and what the API server shows of it. */
-export interface Seen extends Member {
+export interface ObservedMember extends Member {
   readonly node: string | null;
   /** True if its container has passed the kubelet's startup probe. */
   readonly isStarted: boolean;
@@ -36,12 +36,12 @@ export interface Quorum {
 
 export interface Situation {
   readonly record: ManagerRecord;
-  readonly members: readonly Seen[];
+  readonly members: readonly ObservedMember[];
   readonly replicas: number;
   /** True if new Managers get PersistentVolumeClaims. */
   readonly volumes: boolean;
   /** Nodes on which a new Manager can be scheduled. */
-  readonly places: readonly string[];
+  readonly eligibleNodes: readonly string[];
   /** False if the scheduler has recently put a Manager beside another one, although an emptier node existed. */
   readonly maySpread: boolean;
 }
@@ -50,7 +50,7 @@ export type Step =
   | { readonly kind: "rest" | "rebuild" }
   | { readonly kind: "wait"; readonly reason: string }
   | { readonly kind: "note"; readonly record: ManagerRecord }
-  | { readonly kind: "enlist"; readonly reason: string }
+  | { readonly kind: "create"; readonly reason: string }
   | { readonly kind: "add" | "remove" | "restart"; readonly id: number }
   | { readonly kind: "promote"; readonly id: number; readonly replacing: number | null; readonly isSpreading: boolean };
 
@@ -61,8 +61,10 @@ export const voterSetsOf = ({ voters, proposed }: ManagerRecord) => (proposed ==
 
 const votersIn = ({ members, record }: Situation) => members.filter(({ id }) => record.voters.includes(id));
 const joinerIn = ({ members, record }: Situation) => members.find(({ id }) => !record.voters.includes(id));
-const countOn = (node: string | null, members: readonly Seen[]) => members.filter((one) => one.node === node).length;
-const isMisplaced = ({ node }: Seen, { places }: Situation): boolean => node !== null && !places.includes(node);
+const countOn = (node: string | null, members: readonly ObservedMember[]) =>
+  members.filter((one) => one.node === node).length;
+const isMisplaced = ({ node }: ObservedMember, { eligibleNodes }: Situation): boolean =>
+  node !== null && !eligibleNodes.includes(node);
 const wait = (reason: string): Step => ({ kind: "wait", reason });
 
 /** `silentMs` is the time since a majority last answered. */
@@ -80,14 +82,14 @@ export function stepWithoutQuorum({ record, members }: Situation, silentMs: numb
 }
 
 export function stepWithQuorum(situation: Situation, quorum: Quorum): Step {
-  const { record, replicas, places } = situation;
+  const { record, replicas, eligibleNodes } = situation;
   if (quorum.isChanging) return wait("the voters change");
   const inRaft = [...quorum.voters, ...quorum.learners];
   const members = record.members.filter(({ id }) => inRaft.includes(id) || !record.voters.includes(id));
   const noted = { ...record, members, voters: quorum.voters, proposed: null, former: [], hasServed: true };
   if (!isEqual(noted, record)) return { kind: "note", record: noted };
-  const stranger = inRaft.find((id) => !members.some((one) => one.id === id));
-  if (stranger !== undefined) return { kind: "remove", id: stranger };
+  const unknownId = inRaft.find((id) => !members.some((one) => one.id === id));
+  if (unknownId !== undefined) return { kind: "remove", id: unknownId };
 
   const voters = votersIn(situation);
   const joiner = joinerIn(situation);
@@ -107,28 +109,28 @@ export function stepWithQuorum(situation: Situation, quorum: Quorum): Step {
   if (voters.length > replicas) return { kind: "remove", id: (down ?? fault ?? mostCrowded(voters)).id };
   const outdated = voters.findLast((one) => one.hasClaim && one.isOutdated && (down ?? one) === one);
   if (outdated !== undefined && !outdated.isLost) return { kind: "restart", id: outdated.id };
-  if (need !== null && places.length > 0) return { kind: "enlist", reason: need }; // (M1)
+  if (need !== null && eligibleNodes.length > 0) return { kind: "create", reason: need }; // (M1)
   if (down !== undefined) return wait(`Manager ${down.id} is not ready`);
   return need === null ? { kind: "rest" } : wait(`no node takes a Manager, and ${need}`);
 }
 
 /** The newest voter on the node with the most voters. `voters` is never empty. */
-const mostCrowded = (voters: readonly Seen[]): Seen =>
+const mostCrowded = (voters: readonly ObservedMember[]): ObservedMember =>
   voters.reduce((most, one) => (countOn(one.node, voters) >= countOn(most.node, voters) ? one : most));
 
 /** Returns the voter that most needs a successor. */
 function worstFault(situation: Situation) {
-  const { places, volumes } = situation;
+  const { eligibleNodes, volumes } = situation;
   const voters = votersIn(situation);
-  const fewest = Math.min(...places.map((node) => countOn(node, voters)));
+  const fewest = Math.min(...eligibleNodes.map((node) => countOn(node, voters)));
   const maySpread = situation.maySpread && voters.every(({ downMs }) => downMs === null);
   // A Manager with a PVC is not moved for spreading if its successor would get none.
-  const isCrowded = (one: Seen) =>
+  const isCrowded = (one: ObservedMember) =>
     maySpread && (volumes || !one.hasClaim) && one === mostCrowded(voters) && countOn(one.node, voters) > fewest + 1;
-  const faults: Readonly<Record<string, (voter: Seen) => boolean>> = {
+  const faults: Readonly<Record<string, (voter: ObservedMember) => boolean>> = {
     "has lost its disk": ({ isLost }) => isLost,
     "is not ready": ({ downMs, hasClaim }) => (downMs ?? 0) >= (hasClaim ? DOWN_MS.withClaim : DOWN_MS.plain),
-    "must leave its node": (one) => one.downMs === null && places.length > 0 && isMisplaced(one, situation),
+    "must leave its node": (one) => one.downMs === null && eligibleNodes.length > 0 && isMisplaced(one, situation),
     "has former values of the chart": ({ hasClaim, isOutdated }) => !hasClaim && (isOutdated || volumes),
     "shares its node": isCrowded,
   };
@@ -143,16 +145,16 @@ function worstFault(situation: Situation) {
 export function crowdedNodes(situation: Situation): readonly string[] {
   const leaving = worstFault(situation)?.id;
   const staying = votersIn(situation).filter(({ id }) => id !== leaving);
-  const fewest = Math.min(...situation.places.map((node) => countOn(node, staying)));
-  return situation.places.filter((node) => countOn(node, staying) > fewest);
+  const fewest = Math.min(...situation.eligibleNodes.map((node) => countOn(node, staying)));
+  return situation.eligibleNodes.filter((node) => countOn(node, staying) > fewest);
 }
 
 /** `minAvailable` of the PodDisruptionBudget. It is 0 if the Managers have nowhere to go, so that every drain ends. */
 export function minAvailable(situation: Situation): number {
-  const { members, places } = situation;
+  const { members, eligibleNodes } = situation;
   const joiner = joinerIn(situation);
-  const isOnlyPlace = places.every((place) => members.every(({ node }) => node === place));
+  const isOnlyNode = eligibleNodes.every((eligible) => members.every(({ node }) => node === eligible));
   const isOverdue = (joiner?.downMs ?? 0) >= DRAIN_MS && members.some((one) => isMisplaced(one, situation));
-  if (isOnlyPlace || isOverdue) return 0;
+  if (isOnlyNode || isOverdue) return 0;
   return joiner === undefined && members.length >= 3 ? members.length - 1 : members.length;
 }

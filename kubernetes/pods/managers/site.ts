@@ -13,7 +13,7 @@ const FAILURES_MAX = 4;
 const SNAPSHOT_MS = 30_000;
 
 /** The position of one Manager's state in the log, and access to its snapshot. */
-export interface Holding {
+export interface ReplicaState {
   readonly clusterId?: string | undefined;
   readonly epoch: number;
   readonly index: number;
@@ -30,7 +30,7 @@ export interface Site {
   promote(id: number, replacing: number | null): Promise<unknown>;
   remove(id: number): Promise<unknown>;
   /** Returns the newest state among the Managers that answer, also without a majority. */
-  newest(): Promise<Holding | null>;
+  newest(): Promise<ReplicaState | null>;
 }
 
 export class ConnectedSite implements Site {
@@ -67,7 +67,7 @@ export class ConnectedSite implements Site {
     return this.#client?.changeAgain(cluster.removeReplica, { nodeId });
   }
 
-  async newest(): Promise<Holding | null> {
+  async newest(): Promise<ReplicaState | null> {
     const client = this.#client;
     if (client === null) return null;
     const asked = client.endpoints.map((_, only) => client.read(operator.clusterStatus, {}, { ...ASK, only }));

@@ -24,7 +24,7 @@ import {
   WORKLOAD,
 } from "./manifests.js";
 import { closedNodes } from "./places.js";
-import { crowdedNodes, hasMajority, minAvailable, type Seen, type Situation } from "./plan.js";
+import { crowdedNodes, hasMajority, minAvailable, type ObservedMember, type Situation } from "./plan.js";
 import type { ManagerRecord, Member } from "./record.js";
 
 interface Claim extends Resource {
@@ -92,7 +92,7 @@ export function observe(
   workload: Workload,
   member: Member,
   storage: Storage,
-): Omit<Seen, "downMs"> & { readonly isReady: boolean } {
+): Omit<ObservedMember, "downMs"> & { readonly isReady: boolean } {
   const [pod, claim] = [workload.pods.get(member.id), workload.claims.get(member.id)];
   const node = pod?.spec.nodeName ?? null;
   const isThere = pod !== undefined && !isDeleted(pod) && mayRun(workload, member.id);
