@@ -114,16 +114,17 @@ export class CarriedFlows implements KernelSources {
     return isUnlogged || (stage !== WITH_AGENT && !isKnown && ageMs < PENDING_MS);
   }
 
-  hold(flow: CarriedFlow): void {
+  hold(flow: CarriedFlow): boolean {
     const value = this.#flow;
     this.#flush();
     value.setUint32(FLOW.record, HELD, true);
     value.setUint32(FLOW.version, this.#version, true);
-    // A full map refuses the keys. The flow then has only its pending entry.
-    writeTranslation(value, 0, flow.dip, flow.dipPort, otherEnd(flow.source));
-    this.#flows.setBatch(this.#keys.fromWire(flow), value, 1, HOST_BPF.maps.flows);
+    const put = (key: DataView): boolean => this.#flows.setBatch(key, value, 1, HOST_BPF.maps.flows).length === 0;
     writeTranslation(value, 0, flow.vip, flow.vipPort, clientEnd(flow));
-    this.#flows.setBatch(this.#keys.fromCarried(flow, flow.source), value, 1, HOST_BPF.maps.flows);
+    if (!put(this.#keys.fromCarried(flow, flow.source))) return false;
+    writeTranslation(value, 0, flow.dip, flow.dipPort, otherEnd(flow.source));
+    put(this.#keys.fromWire(flow)); // the backend's key alone holds the source
+    return true;
   }
 
   release(flow: CarriedFlow): void {

@@ -61,8 +61,8 @@ export interface KernelSources {
   take(flow: CarriedFlow, isKnown: boolean): boolean;
   /** True if the kernel has since given this source to another client, or this client another source. */
   isOutdated(flow: CarriedFlow): boolean;
-  /** Reserves the source for a flow whose packets go through the pipeline, until `release` or `KernelFlows.add`. */
-  hold(flow: CarriedFlow): void;
+  /** Reserves the source of a flow of the pipeline, until `release` or `KernelFlows.add`. False: the map is full. */
+  hold(flow: CarriedFlow): boolean;
   release(flow: CarriedFlow): void;
   /** Releases the sources that a previous agent process reserved and this process has not. */
   releaseFormer(): void;

@@ -4,7 +4,8 @@
  * must be unique only per backend port, so the inside index of the NAT table shows which sources are in use.
  *
  * (S1) Each open flow has keys in the kernel: as an offloaded flow, or *held*. Otherwise the kernel could give its
- *      source to another client, and would leave the backend's packets to the server's network stack.
+ *      source to another client, and would leave the backend's packets to the server's network stack. While the
+ *      kernel's map is full, a flow only gets its backend's packets, and each of its packets tries to hold it again.
  * (S2) A new flow may evict handshakes, closed connections and brief UDP exchanges. Such flows hold at most a quarter
  *      of the sources. The kernel may reassign their other sources without logging it, so the agent checks before use.
  * (S3) UDP flows of a few datagrams, such as DNS queries, keep at most half of the sources for their idle time.
@@ -215,13 +216,12 @@ export class SourcePorts {
       return true;
     }
     if (this.isOutdated(entry)) return false;
-    if (isTentative && 4 * this.#tentative[slot]! >= this.capacityOf(slot)) {
-      this.#kernel.expectAnswers(this.#flowOf(entry)); // (S2)
-      return false;
-    }
-    this.#kernel.hold(this.#flowOf(entry));
-    this.#setHold(entry, isTentative ? TENTATIVE : HELD);
-    return true;
+    const flow = this.#flowOf(entry);
+    const mayHold = !isTentative || 4 * this.#tentative[slot]! < this.capacityOf(slot); // (S2)
+    const isHeld = mayHold && this.#kernel.hold(flow);
+    if (isHeld) this.#setHold(entry, isTentative ? TENTATIVE : HELD);
+    else this.#kernel.expectAnswers(flow);
+    return isHeld;
   }
 
   isHeld(entry: number): boolean {
