@@ -138,6 +138,7 @@ export interface KernelFlows {
   /**
    * Returns the open connections that have begun without being logged since the last call. Their further segments are
    * logged. Null: there are none, so the table was not scanned. Call it after the log has been read.
+   * The first call also returns the carried connections that a former process may not have offloaded.
    */
   takeUnlogged(): readonly UnloggedFlow[] | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
