@@ -68,6 +68,8 @@ export class HostKernel {
   nowMs = 0;
   /** Time in ms that passes with each packet. */
   packetMs = 0.02;
+  /** See `ProgramRun.segmentBytes`. */
+  segmentBytes = 0;
   /** True: the token buckets of the endpoints have no tokens. */
   hasEmptyBuckets = false;
   /** False: the agent looks at the log before each packet, but reads it only with `catchUp`. */
@@ -208,6 +210,7 @@ export class HostKernel {
   #run(object: SimulatedObject, program: string): ProgramRun {
     const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
     this.#runs.set(program, run);
+    run.segmentBytes = this.segmentBytes;
     this.nowMs += this.packetMs;
     object.follow(this.#clock);
     if (!this.isAgentLate) this.#logState[inWords(HOST_BPF.structs.log_state).alive] = seenNow(this.#clock);

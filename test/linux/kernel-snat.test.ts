@@ -109,6 +109,26 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     expect(connect()).toBe(port);
   });
 
+  it.each([[[0, 100, 0, 100]], [[100, 0, 100, 0]]])("a flow keeps its port with UDP_SEGMENT of %j bytes", (sizes) => {
+    const datagram = udp(`${DIP}:29000`, "198.51.100.1:443", new Uint8Array(300));
+    const ports = sizes.map((bytes) => {
+      kernel.segmentBytes = bytes;
+      return portOf(host.fromBackend(datagram));
+    });
+    expect(ports).toEqual(sizes.map(() => ports[0]));
+    expect(read(answer(ports[0]!, "198.51.100.1:443").toBackend[0]!).flow).toBe(`198.51.100.1:443 > ${DIP}:29000`);
+    kernel.segmentBytes = 0;
+    host.elapse(20);
+    expect([portOf(host.fromBackend(datagram)), host.drops()]).toEqual([ports[0], {}]);
+  });
+
+  it("a flow keeps its port after a datagram with a wrong length", () => {
+    const port = query(29_000);
+    const damaged = udp(`${DIP}:29000`, RESOLVER);
+    damaged[24] = 1; // high byte of the UDP length
+    expect([portOf(host.fromBackend(damaged)), query(29_000)]).toEqual([0, port]);
+  });
+
   it("the kernel's flows count for the demand, and have records", () => {
     for (let second = 0; second < 10; second++) host.elapse(1_000);
     host.agent.snatDemand(host.nowMs);
@@ -377,6 +397,8 @@ describe.skipIf(!isRoot)(`outbound flows of the kernel (${needsRoot})`, () => {
     it("get no lease back when the kernel's clock wraps around", () => {
       kernel.nowMs += 30 * 86_400_000;
       expect(kernel.fromBackend(1, tcp(`${DIP}:29000`, SERVER, "S"))).toBeNull();
+      kernel.restartPorts();
+      expect(kernel.ports.formerLeaseMs()).toBe(0);
     });
 
     it("end with the next agent as handshakes do, if they have had no answer", () => {

@@ -17,13 +17,20 @@ import { readMap } from "../../agent/kernel/bpf-batch.js";
 import { LocalMaps } from "../../agent/kernel/host-reply-paths.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { buildIpv6Packet } from "../../lib/packet/build.js";
-import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6, writeIpv4Header } from "../../lib/packet/ipv4.js";
-import { TCP_ACK, TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
+import { IPV4_HEADER_BYTES, PROTOCOL_ICMPV6 } from "../../lib/packet/ipv4.js";
+import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
+import { icmpError } from "./icmp-error.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { runTc } from "./run-program.js";
 
 const FROM_AGENT = 0x41;
-const FLAGS = { SYN: TCP_SYN, "SYN-ACK": TCP_SYN | TCP_ACK, ACK: TCP_ACK, "RST-ACK": TCP_RST | TCP_ACK } as const;
+const FLAGS = {
+  SYN: TCP_SYN,
+  "SYN-ACK": TCP_SYN | TCP_ACK,
+  ACK: TCP_ACK,
+  FIN: TCP_FIN | TCP_ACK,
+  "RST-ACK": TCP_RST | TCP_ACK,
+} as const;
 
 interface Family {
   readonly server: string;
@@ -78,6 +85,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
     destination: string,
     destinationPort: number,
     flags: keyof typeof FLAGS,
+    more: { readonly sequence?: number; readonly payload?: Uint8Array } = {},
   ): Uint8Array =>
     buildSegment({
       source: addressWords(source)!,
@@ -85,6 +93,7 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       sourcePort,
       destinationPort,
       flags: FLAGS[flags],
+      ...more,
     });
   const udp = (source: string, sourcePort: number, destination: string, destinationPort: number): Uint8Array =>
     buildDatagram({
@@ -164,6 +173,40 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
       expect(sends(tcp(server, 80, client, port, "SYN-ACK"))).toBe("next");
       byVip(tcp(client, port, server, 80, "SYN"));
       expect(sends(tcp(server, 80, client, port, "ACK"))).toBe("next");
+    });
+
+    describe.each([
+      ["directly, then through the VIP", directly, byVip, "next", "agent"],
+      ["through the VIP, then directly", byVip, directly, "agent", "next"],
+    ])("of a client that calls from one port %s", (_, first, second, oldPath, newPath) => {
+      const syn = (): Uint8Array => tcp(client, port, server, 80, "SYN");
+      const answer = (flags: keyof typeof FLAGS, offset: number, payload = new Uint8Array(0), from = 80) =>
+        sends(tcp(server, from, client, port, flags, { sequence: 100 * port + offset, payload }));
+      beforeEach(() => {
+        rules(false);
+        first(syn());
+        answer("SYN-ACK", 0);
+      });
+
+      it("take the new path from TIME-WAIT, and so does the client's reset (W4)", () => {
+        expect([answer("FIN", 1, new Uint8Array(5)), answer("ACK", 7)]).toEqual([oldPath, oldPath]);
+        second(syn());
+        expect(answer("ACK", 7)).toBe(newPath);
+        second(tcp(client, port, server, 80, "RST-ACK"));
+        second(syn());
+        expect([answer("SYN-ACK", 50), answer("ACK", 51)]).toEqual([newPath, newPath]);
+      });
+
+      it("take the new path from a TIME-WAIT whose FIN has left with another port, by the server's own NAT", () => {
+        answer("FIN", 1, undefined, 30_080);
+        second(syn());
+        expect(answer("ACK", 2)).toBe(newPath);
+      });
+
+      it("close on the old path if the connection was open when the SYN came", () => {
+        second(syn());
+        expect([answer("ACK", 1), answer("FIN", 1), answer("ACK", 2)]).toEqual([oldPath, oldPath, oldPath]);
+      });
     });
 
     it("stay on the direct path when a late segment of an earlier connection comes through the VIP", () => {
@@ -254,28 +297,16 @@ describe.skipIf(!isRoot)(`the server's own packets (${needsRoot})`, () => {
 
   it("go to the agent as ICMP errors about a VIP's datagram, and to the network otherwise", () => {
     rules(false);
-    const error = (quoted: Uint8Array): Uint8Array => {
-      const packet = new Uint8Array(IPV4_HEADER_BYTES + 8 + quoted.length);
-      const view = new DataView(packet.buffer);
-      const [source, destination] = ["10.9.0.2", "198.51.100.9"].map((text) => addressWords(text)![3]! >>> 0);
-      writeIpv4Header(view, 0, {
-        source: source!,
-        destination: destination!,
-        protocol: 1,
-        totalBytes: packet.length,
-        tos: 0,
-        ttl: 64,
-        id: 0,
-        fragment: 0,
-      });
-      packet.set([3, 3], IPV4_HEADER_BYTES);
-      packet.set(quoted, IPV4_HEADER_BYTES + 8);
-      return packet;
-    };
+    const error = (quoted: Uint8Array): Uint8Array => icmpError("10.9.0.2", "198.51.100.9", quoted);
     const datagram = udp("198.51.100.9", port, "10.9.0.2", 9);
     expect(sends(error(datagram))).toBe("next");
     byVip(datagram);
     expect(sends(error(datagram))).toBe("agent");
+    const syn = tcp("198.51.100.9", port, "10.9.0.2", 9, "SYN");
+    const shortest = error(syn.subarray(0, IPV4_HEADER_BYTES + 8)); // RFC 792
+    expect(sends(shortest)).toBe("next");
+    byVip(syn);
+    expect(sends(shortest)).toBe("agent");
   });
 
   it("go to the agent as a firewall's rejection of a SYN through a VIP", () => {

@@ -141,7 +141,7 @@ export class RoutedSite extends HostSite {
   }
 }
 
-/** Port of the pods for datagrams that the test answers itself; on their VIPs it is port 81. */
+/** Port of the pods for flows that the test answers itself; on their VIPs it is port 81. */
 export const SECOND_SERVICE = 8_081;
 
 export const podDipId = ({ number }: Pod, family: Family): DipId =>
@@ -155,10 +155,10 @@ export const podItems = (pod: Pod, outbound?: Destinations): readonly HostItem[]
     const ids = { dipId, vipId: Number(dipId) as VipId, vip: pod.vips[family] };
     return [
       { kind: "dip", dipId, address, locator, tenant: "default", fastpathKey: FASTPATH_KEY },
-      { kind: "endpoint", ...ids, protocol: 17, port: 81, dipPort: SECOND_SERVICE },
       ...(outbound === undefined ? [] : [{ kind: "outbound", ...ids, ...outbound } as const]),
       ...([6, 17] as const).flatMap((protocol): HostItem[] => [
         { kind: "endpoint", ...ids, protocol, port: 80, dipPort: SERVICE },
+        { kind: "endpoint", ...ids, protocol, port: 81, dipPort: SECOND_SERVICE },
         { kind: "range", ...ids, protocol, range: 200 },
       ]),
     ];

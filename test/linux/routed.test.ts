@@ -3,6 +3,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import type { RemoteInfo, Socket } from "node:dgram";
 import { once } from "node:events";
+import { connect, createServer } from "node:net";
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import type { Roster } from "../../agent/discovery/roster.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
@@ -56,6 +57,7 @@ const OWN_ITEMS = items().filter(
   (item) => !("dipId" in item) || (OWN_IDS.includes(item.dipId) && item.kind !== "outbound"),
 );
 
+const hasSocketAt = (port: number): boolean => execFileSync("ss", ["-Htan", `sport = :${port}`]).length > 0;
 const has = (program: string): boolean => spawnSync(program, ["--version"]).error === undefined;
 
 describe.skipIf(!isRoot || !has("nft"))(`routed backends (${needsRoot}, and nft)`, () => {
@@ -147,6 +149,33 @@ describe.skipIf(!isRoot || !has("nft"))(`routed backends (${needsRoot}, and nft)
     expect(hasTable()).toBe(false);
     const hook = new TcHook(ifNameToIndex(`pod${routed.number}`), "egress", undefined, 0xa17b);
     expect(hook.positionOf("ananta_leaving")).toBe("gone");
+  });
+
+  it("serve a client that calls from one port directly and through a VIP in turn, despite TIME-WAIT", async () => {
+    await start([routed]);
+    const server = createServer((socket) => socket.on("error", () => undefined).end("hello"));
+    await (
+      await routed.network.open(() => ({ ready: once(server.listen(SECOND_SERVICE), "listening") }))
+    ).ready;
+    onTestFinished(() => void server.close());
+    // A SYN meets TIME-WAIT with older numbers about every second time, and then gets an ACK of the old connection.
+    for (const family of FAMILIES)
+      for (let turn = 0; turn < 5; turn++) {
+        const ends = [
+          { host: routed.addresses[family], port: SECOND_SERVICE },
+          { host: routed.vips[family], port: 81 },
+        ] as const;
+        const [to, before] = turn % 2 === 0 ? ends : [ends[1], ends[0]];
+        // Like a NAT that has forgotten the old connection, the client does not answer there with a reset.
+        const rule = `${family === "ipv4" ? "ip" : "ip6"} daddr ${before.host} tcp flags rst drop`;
+        const table = `table inet client { chain out { type filter hook output priority 0; ${rule}; }; }`;
+        site.outside.run(() => nft(`flush ruleset; ${table}`));
+        const from = { localAddress: CLIENT[family], localPort: 20_000 };
+        const socket = await site.outside.open(() => connect({ ...to, ...from }));
+        expect((await socket.toArray()).join("")).toBe("hello");
+        await until("the client's port is free", () => socket.closed && !site.outside.run(() => hasSocketAt(20_000)));
+      }
+    site.outside.run(() => nft("flush ruleset"));
   });
 
   it("keep their other traffic, with and without an outbound VIP", async () => {

@@ -13,6 +13,7 @@ export const LOOPBACK = 1;
 const ETHERNET_BYTES = 14;
 const SKB_MARK = 8;
 const SKB_INTERFACE = 40;
+const SKB_SEGMENT_BYTES = 176;
 const SKB_BYTES = 192;
 
 /** First bytes of the source address of frames. A host's program overwrites them when it hands a packet over. */
@@ -33,6 +34,8 @@ export interface TcResult {
 export class ProgramRun {
   /** Index of the interface at which a tc program runs. It must exist. */
   interface = LOOPBACK;
+  /** Payload bytes of each segment if a tc program's packet is a GSO packet, else 0. */
+  segmentBytes = 0;
   readonly #program: number;
   readonly #memory = mapMemory(2 * PACKET_BYTES + 2 * SKB_BYTES);
   readonly #bytes = new Uint8Array(this.#memory.bytes);
@@ -63,6 +66,7 @@ export class ProgramRun {
   tc(packet: Uint8Array, mark = 0, etherType?: number): TcResult {
     this.#view.setUint32(2 * PACKET_BYTES + SKB_MARK, mark, true);
     this.#view.setUint32(2 * PACKET_BYTES + SKB_INTERFACE, this.interface, true);
+    this.#view.setUint32(2 * PACKET_BYTES + SKB_SEGMENT_BYTES, this.segmentBytes, true);
     this.#view.setUint16(6, SOURCE_MARK);
     this.#run(packet, etherType, true);
     const action = ACTIONS[this.#options.getUint32(56, true)];

@@ -90,7 +90,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     name: "kernel-gives-up-on-late-agent",
     file: "agent/kernel/bpf/pending-flows.h",
     program: "host",
-    find: "(__s32)(state->alive - pending->begun) <= PENDING_SEEN || is_agent_late(state, now);",
+    find: "is_recent(pending, state, now) || is_agent_late(state, now);",
     replace: "now - pending->begun <= PENDING_SEEN;",
     breaks: "the kernel translates new flows for as long as the agent is late",
     killers: ["test/linux/endpoint-kinds.test.ts"],

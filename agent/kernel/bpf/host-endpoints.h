@@ -11,6 +11,7 @@
 #define LIMITED_MEMBERS 1024
 #define KEPT_SYNS 1024       // a power of two
 #define SOURCE_ADDRESSES 256 // likewise
+#define KEPT_FINS 262144     // likewise
 
 // `in`, `out`: translation of packets to and from the backend; port 0: unchanged. `at`: as in `endpoint_key`. `own`:
 // the backend's own address, even with floating IP. `from`: index of the interface that the backend sends by. `mss`:
@@ -52,7 +53,8 @@ struct port_run {
 // `ports`: how endpoints use each backend port. `part_of`: for each VIP port, the first port of its part; 0: it is in
 // no range. Both use network order. `is_open`: false while the agent changes the endpoints. `stands_in`: the kernel
 // answers host probes for a stalled or missing agent. `syns` is a ring, and `syn_count` wraps around. `carrier_ports`:
-// all ports of `sources` (host-sources.h). `flow_ports`: those that are not for health checks.
+// all ports of `sources` (host-sources.h). `flow_ports`: those that are not for health checks. `fins`: the marks of
+// the backends' latest FINs (host-reply-paths.h).
 struct served {
   enum port_use ports[65536];
   __u16 part_of[65536];
@@ -61,6 +63,7 @@ struct served {
   struct kept_syn syns[KEPT_SYNS];
   struct port_run carrier_ports, flow_ports;
   struct address sources[SOURCE_ADDRESSES];
+  __u32 fins[KEPT_FINS];
 };
 
 // Do not name a map `endpoints` or `connections` here: older agents would take it over, and expect another layout.

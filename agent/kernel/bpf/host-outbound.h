@@ -205,7 +205,7 @@ static __always_inline bool is_of_agent(const struct packet_meta *meta, const st
                                         const struct pending_flow *hint, const struct log_state *state) {
   if (!is_of_tcp(meta) && table->inside_marks[inside_mark(&meta->key)]) return true;
   if (hint && hint->stage == TAKEN && hint->first_end == end_of(meta) &&
-      (is_of_tcp(meta) || (__s32)(state->alive - hint->begun) <= PENDING_SEEN))
+      (is_of_tcp(meta) || is_recent(hint, state, seen_now())))
     return true;
   // If the agent is late, an offloaded flow with these ports has probably ended unnoticed, so it is invalidated.
   struct record *record = record_of(find_flow(&meta->key));
@@ -269,7 +269,9 @@ static __noinline enum snat_step step_of_backend(struct __sk_buff *skb, const st
   if (!table || !served || !scratch || served->ports[meta->key.source_port] == SINGLE_PORT) return NO_SESSION;
   struct pending_flow *hint = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (hint && hint->endpoint.protocol == IPPROTO_UDP && served->ports[meta->key.source_port]) return NO_SESSION;
-  bool is_readable = is_usual(skb, meta) && read_session_packet(skb, meta, true, scratch);
+  if (!meta->has_valid_length) return NO_SESSION; // the agent drops the packet, so its flow keeps the hint
+  // Several datagrams in one packet (UDP_SEGMENT) stay in the kernel, so that they get the port of single ones.
+  bool is_readable = (!is_of_tcp(meta) || is_usual(skb, meta)) && read_session_packet(skb, meta, true, scratch);
   enum snat_step step = is_readable ? step_by_hint(meta, table, scratch, hint) : NO_SESSION;
   if (step == CONTINUES) return step;
   if (is_of_tcp(meta) && !starts_tcp_flow(meta->tcp_flags)) return NO_SESSION;

@@ -58,7 +58,7 @@ static __noinline bool is_carried_part(struct __sk_buff *skb, const struct packe
   struct fragment fragment = {packet->source, ~(packet->fragment_id ^ packet->destination.word[3])};
   if (packet->is_later_fragment) return bpf_map_lookup_elem(&fragments, &fragment) != 0;
   bool is_error = is_icmp_error(packet);
-  if (is_error && !parse(skb, packet->transport + ICMP_HEADER_BYTES, &quoted)) return false;
+  if (is_error && !parse_quoted(skb, packet, &quoted)) return false;
   struct connection connection = is_error ? sent(&quoted) : received(packet);
   struct flow_key key = reply_key(&connection);
   __u32 is_ours = is_carried_key(&key);

@@ -10,6 +10,9 @@
 // (W2) Replies to datagrams and pings use the path of the latest request.
 // (W3) A reset sent directly to the DIP does not end a connection through a VIP. Such a reset answers a segment that
 //      left untranslated by a new interface, before the programs were attached (`agent/io/quarantine.ts`).
+// (W4) A backend in TIME-WAIT may answer a SYN with an ACK of the old connection. That ACK also changes the reply path,
+//      because the client's reset of it ends TIME-WAIT. Such a reset would end an open connection, too, so the ACK must
+//      have the sequence number after a FIN that the backend has sent.
 #pragma once
 #include "connections.h"
 
@@ -26,9 +29,10 @@ enum reply_path {
   BY_SNAT = 4, // the backend connected to the remote through outbound NAT
 };
 // `path`: the current `reply_path`. `asked`: the path of the latest SYN until the backend answers it (W1); else 0.
+// `is_after_syn`: the backend has sent nothing since that SYN (W4).
 struct reply_paths {
   __u8 path, asked;
-  __u16 unused;
+  __u16 is_after_syn;
 };
 struct fragment {
   struct address remote;
@@ -91,7 +95,7 @@ static __always_inline struct reply_paths *paths_of(const struct connection *con
 
 static __always_inline void track_connection(const struct connection *connection, enum reply_path path,
                                              enum reply_path asked) {
-  struct reply_paths paths = {path, asked};
+  struct reply_paths paths = {path, asked, asked != 0};
   void *more = only_value(&further_ways);
   if (more && !bpf_map_lookup_elem(&connections, connection))
     bpf_map_update_elem(more, connection, &paths, BPF_ANY);
@@ -110,7 +114,18 @@ static __always_inline bool has_vip(const struct reply_paths *paths) {
   return paths->path == BY_VIP || paths->path == BY_SNAT;
 }
 
+// Parses the packet that an ICMP error quotes. The quote may end 8 bytes into the TCP header (RFC 792); `parse` then
+// fails, but has read the ports.
+static __always_inline bool parse_quoted(struct __sk_buff *skb, const struct packet *error, struct packet *quoted) {
+  return parse(skb, error->transport + ICMP_HEADER_BYTES, quoted) || quoted->destination_port;
+}
+
 // ---- packets to a backend ----
+
+static __always_inline void track_syn(struct reply_paths *paths, enum reply_path path) {
+  paths->asked = path;
+  paths->is_after_syn = true;
+}
 
 // Records that a packet to a backend came through a VIP, delivered by the agent or by a host program.
 static __always_inline void track_delivered(const struct packet *packet) {
@@ -123,7 +138,7 @@ static __always_inline void track_delivered(const struct packet *packet) {
   else if (!paths)
     track_connection(&connection, BY_VIP, 0);
   else if (packet->is_syn)
-    paths->asked = BY_VIP;
+    track_syn(paths, BY_VIP);
   else if (packet->protocol != IPPROTO_TCP && paths->path == DIRECT)
     paths->path = BY_VIP; // (W2)
 }
@@ -145,7 +160,7 @@ static __always_inline void track_direct(const struct packet *packet, __u32 inte
   struct connection connection = received(packet);
   struct reply_paths *paths = paths_of(&connection);
   if (packet->is_syn) {
-    if (paths) paths->asked = DIRECT; // (W1)
+    if (paths) track_syn(paths, DIRECT); // (W1)
   } else if (paths) {
     if (!has_vip(paths)) return;
     struct record *record = offloaded_record(&connection, interface);
@@ -179,7 +194,7 @@ enum owner {
 // True if the packet that the error quotes belongs to a VIP's connection.
 static __always_inline bool is_about_vip(struct __sk_buff *skb, const struct packet *error) {
   struct packet quoted;
-  if (!parse(skb, error->transport + ICMP_HEADER_BYTES, &quoted)) return false;
+  if (!parse_quoted(skb, error, &quoted)) return false;
   struct connection connection = received(&quoted);
   struct reply_paths *paths = paths_of(&connection);
   return paths && (has_vip(paths) || paths->asked == BY_VIP); // a firewall may reject the SYN
@@ -235,18 +250,40 @@ static __always_inline void track_marked(const struct packet *packet) {
   if (!paths || !has_vip(paths)) track_connection(&connection, BY_SNAT, 0);
 }
 
+// Records a backend's FIN. For another segment, returns true if it follows a recorded FIN (W4). A FIN's *mark* is the
+// sequence number after it, mixed with the remote's address. It has no ports, which the server's own NAT may change, as
+// for a NodePort. A later FIN may overwrite a mark, and one in 16,384 open connections matches another's mark.
+static __noinline bool track_fin(struct __sk_buff *skb, const struct packet *packet) {
+  struct served *served = only_value(&served_ports);
+  struct tcphdr tcp;
+  __be16 length; // of the IP header; the frame may have padding
+  __u32 length_at = packet->is_ipv6 ? offsetof(struct ipv6hdr, payload_len) : offsetof(struct iphdr, tot_len);
+  if (!served || bpf_skb_load_bytes(skb, ETH_HLEN + length_at, &length, sizeof length) ||
+      bpf_skb_load_bytes(skb, packet->transport, &tcp, sizeof tcp))
+    return false;
+  __u32 end = ETH_HLEN + (packet->is_ipv6 ? sizeof(struct ipv6hdr) : 0) + bpf_ntohs(length);
+  __u32 data_bytes = end - packet->transport - tcp_bytes_of(&tcp);
+  __u32 mark = (bpf_ntohl(tcp.seq) + data_bytes + packet->is_fin) ^ packet->destination.word[3];
+  __u32 *kept = &served->fins[index_below(mark, KEPT_FINS)];
+  if (packet->is_fin) *kept = mark;
+  return !packet->is_fin && !packet->is_reset && *kept == mark;
+}
+
 // Returns who handles a backend's packet that is unfragmented or a first fragment.
 static __always_inline enum owner owner_by_ports(struct __sk_buff *skb, const struct packet *packet, __u32 interface) {
   if (is_icmp_error(packet)) return is_about_vip(skb, packet) ? OF_VIP : OF_BACKEND;
   struct connection connection = sent(packet);
   // A SYN begins a new connection, whatever had its ports before.
   struct reply_paths *paths = (has_ports(packet) ? !packet->is_syn : is_echo_reply(packet)) ? paths_of(&connection) : 0;
+  bool may_answer = paths && paths->is_after_syn && !packet->answers_syn;
+  bool is_time_wait = (packet->is_fin || may_answer) && track_fin(skb, packet);
   if (!paths && has_ports(packet) && !packet->is_syn && offloaded_record(&connection, interface)) {
     track_connection(&connection, BY_VIP, 0); // a SYN flood has evicted the connection's entry
     return OF_VIP;
   }
   if (!paths) return begins_outbound(packet, &connection) ? OF_VIP : OF_BACKEND;
-  if (packet->answers_syn && paths->asked) { // (W1)
+  if (paths->is_after_syn) paths->is_after_syn = false;
+  if ((packet->answers_syn || is_time_wait) && paths->asked) { // (W1), (W4)
     paths->path = paths->asked;
     paths->asked = 0;
   }

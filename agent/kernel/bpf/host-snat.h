@@ -101,12 +101,6 @@ struct snat_table {
 
 SHARED_ON_DEMAND(snat_table, 1, struct snat_table, 1);
 
-// Returns `value` modulo a power of two. Without the barrier clang may drop the mask that the verifier needs.
-static __always_inline __u64 index_below(__u64 value, __u64 limit) {
-  asm volatile("" : "+r"(value));
-  return value & (limit - 1);
-}
-
 // Returns the table; 0: there is none, or the agent wants all packets of sessions.
 static __always_inline struct snat_table *table_in_use(void) {
   void *array = only_value(&snat_table);

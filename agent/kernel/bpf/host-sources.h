@@ -54,8 +54,7 @@ static __always_inline struct flow_key hint_key_of(const struct packet_meta *met
 // Sets the destination of `scratch->key` to the address and port of `source`.
 static __always_inline void use_source(struct source_scratch *scratch, const struct served *served, __u32 source) {
   __u64 index = scratch->first + (__u8)(source >> SOURCE_INDEX_SHIFT);
-  asm volatile("" : "+r"(index)); // else clang may drop the mask
-  scratch->key.destination = served->sources[index & (SOURCE_ADDRESSES - 1)];
+  scratch->key.destination = served->sources[index_below(index, SOURCE_ADDRESSES)];
   scratch->key.destination_port = source;
 }
 

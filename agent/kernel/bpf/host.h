@@ -140,6 +140,12 @@ MAP(rooms, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct room_bytes, ROOMS, 0);
 
 static __always_inline void *room_for(enum room room) { return bpf_map_lookup_elem(&rooms, &room); }
 
+// Returns `value` modulo a power of two. Without the barrier clang may drop the mask that the verifier needs.
+static __always_inline __u64 index_below(__u64 value, __u64 limit) {
+  asm volatile("" : "+r"(value));
+  return value & (limit - 1);
+}
+
 // Monotonic clock in units of 2^20 ns, about a millisecond.
 static __always_inline __u32 seen_now(void) { return bpf_ktime_get_ns() >> SEEN_SHIFT; }
 

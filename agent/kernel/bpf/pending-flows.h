@@ -56,13 +56,20 @@ static __always_inline bool is_of_tcp(const struct packet_meta *meta) {
   return (__u8)meta->key.protocol == IPPROTO_TCP;
 }
 
-// True while the kernel translates the flow: until the agent has processed the log up to a second after the flow began,
-// and while the agent is late. An open UNLOGGED connection stays pending, because the agent does not know it.
+// True until the agent has processed the log up to a second after the entry began. An entry may stay in its map for
+// weeks, so that a signed difference of the times would wrap. Another processor may have read the clock after `now`.
+static __always_inline bool is_recent(const struct pending_flow *pending, const struct log_state *state, __u32 now) {
+  __u32 oldest = state->alive - PENDING_SEEN;
+  return pending->begun - oldest <= now + LOOK_SEEN - oldest;
+}
+
+// True while the kernel translates the flow: while it is recent, and while the agent is late. An open UNLOGGED
+// connection stays pending, because the agent does not know it.
 static __always_inline bool is_pending(const struct pending_flow *pending, const struct log_state *state, __u32 now) {
   if (pending->stage < UNLOGGED) return false;
   if (pending->stage == UNLOGGED && pending->endpoint.protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED)
     return true;
-  return (__s32)(state->alive - pending->begun) <= PENDING_SEEN || is_agent_late(state, now);
+  return is_recent(pending, state, now) || is_agent_late(state, now);
 }
 
 // True if the client's packet has the addresses and ports with which the pending flow has begun.

@@ -17,7 +17,7 @@ export const CLIENT = "198.51.100.2";
 export const CLIENT_IPV6 = "2001:db8:51::2";
 /** A second address of the client. */
 export const OTHER_CLIENT = "198.51.100.3";
-export const CLIENT_ROUTER = "198.51.100.1";
+const CLIENT_ROUTER = "198.51.100.1";
 export const ROUTER = "10.20.0.1";
 export const CONTROL = "10.20.0.2";
 export const OUTSIDE_SITE = "10.20.0.3";

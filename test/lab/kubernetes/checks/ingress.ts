@@ -1,11 +1,11 @@
 /** Traefik behind Ananta, with one replica as in its chart. */
 import { until } from "../../../kit/until.js";
 import { type Call, callsIn, countOf } from "../../checks/calls.js";
-import { defer, expect, type Check } from "../../checks/check.js";
+import { expect, type Check } from "../../checks/check.js";
 import { labProgram, on, Program } from "../../site/commands.js";
 import { apply, kubectl, loadImage, TIMEOUT } from "../cluster.js";
 import { buildTraefik, TRAEFIK_IMAGE } from "../images.js";
-import { CLIENT, CLIENT_ROUTER, OTHER_CLIENT } from "../network.js";
+import { CLIENT } from "../network.js";
 import { ALL_SERVICES, calls, HTTP, LOCAL, viaPods } from "../workloads.js";
 
 const RESTARTS = 10;
@@ -94,9 +94,6 @@ export const INGRESS_CHECK: Check = {
       const seen = await on("client", `curl -sSf -m 5 http://${address}/forwarded-for`);
       expect(seen.trim() === CLIENT, `Traefik sees ${seen}`);
     }
-    // Both Services lead to one port of one pod, which could not tell two connections from one port of a client apart.
-    await on("client", `ip route add ${addresses[0] ?? ""} via ${CLIENT_ROUTER} src ${OTHER_CLIENT}`);
-    defer(() => on("client", `ip route del ${addresses[0] ?? ""}`));
     const paused = await callsDuring(RESTARTS, addresses);
     const withPause = `With a pause, ${paused.map(summaryOf).join("; ")}`;
     expect(
