@@ -30,7 +30,8 @@ import { isAllowedIn, isAllowedOut, mayAnswerClient } from "./inbound-admission.
 import { BEGUN, NO_COUNTER } from "./counters.js";
 import { FROM_BACKEND, type HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
-import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE } from "./flows/nat-state.js";
+import { HALF_OPEN, UDP_ACTIVE } from "./flows/nat-queues.js";
+import { INBOUND, OUTBOUND } from "./flows/nat-state.js";
 import type { Outbound } from "./snat/outbound.js";
 import { usesEntry } from "./flows/reused-entries.js";
 import { CONTINUE, DONE, type Verdict } from "./verdict.js";

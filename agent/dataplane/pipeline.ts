@@ -48,7 +48,6 @@ import type { HostParts } from "./host-parts.js";
 import { IcmpErrors } from "./icmp-errors.js";
 import { InboundEntries } from "./flows/inbound-entries.js";
 import { InheritedFlows } from "./flows/inherited-flows.js";
-import { NatState } from "./flows/nat-state.js";
 import { MuxMessages } from "./mux-messages.js";
 import { SecondChance } from "./second-chance.js";
 import type { Circumstances } from "./snat/snat-policies.js";
@@ -61,6 +60,8 @@ import { PacketSender } from "./packet-sender.js";
 
 /** Number of packets that leave for one that arrives: the packet itself, and an answer to its sender. */
 const SENT_PER_PACKET = 2;
+/** Maximum number of entries that expire in one tick. */
+const EXPIRE_MAX = 4_096;
 const TRIM_MS = 10_000;
 /** Minimum interval in ms between scans for kernel connections without a NAT entry. A scan takes up to 50 ms. */
 const ADOPT_MS = 500;
@@ -210,7 +211,7 @@ export class HostPipeline {
     for (const entry of this.#inherited.lost(nowMs)) this.#life.end(entry, END_RANGE_GONE, nowMs);
     // Keepalives and resets use at most half of the batch. Entries that find no room expire with a later tick.
     const otherPackets = out.offsets.length >>> 1;
-    for (let budget = NatState.expireMax; budget > 0 && out.freePackets > otherPackets; budget--) {
+    for (let budget = EXPIRE_MAX; budget > 0 && out.freePackets > otherPackets; budget--) {
       const entry = nat.nextExpired(nowMs);
       if (entry === NOT_FOUND) break;
       this.#life.expired(entry, nowMs, out);

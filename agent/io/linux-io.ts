@@ -58,7 +58,8 @@ import {
   uplinkProblem,
 } from "./interface-problems.js";
 import { LoggedPackets } from "../kernel/logged-packets.js";
-import { BackendTaps, type TapTarget } from "./backend-taps.js";
+import { BackendPaths } from "./backend-paths.js";
+import { BackendTaps } from "./backend-taps.js";
 import { hasOwnTunnels, TunnelledVips } from "./own-tunnels.js";
 import type { PacketIo, PacketIoCounters } from "./packet-io.js";
 import { Quarantine } from "./quarantine.js";
@@ -121,7 +122,7 @@ export class LinuxIo implements PacketIo {
   readonly #taps = new BackendTaps();
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #dipIds = new Map<DipConfig, DipId>();
-  readonly #portOf = new Map<number, Port>();
+  readonly #paths: BackendPaths;
   readonly #lost: PortLosses = { ...NO_LOSSES };
   /** Segmentation of the packet that the pipeline is handling. */
   #how = NOT_CUT;
@@ -130,7 +131,6 @@ export class LinuxIo implements PacketIo {
   #muxes = muxesIn([]);
   #unchecked: ReadonlySet<DipId> = new Set();
   #ownAddress: IpAddress;
-  #tapped: ReadonlySet<Port> = new Set();
   /** Last content written to the eBPF map `addresses`, as text, to detect changes. */
   #addresses = "";
   #receive: (batch: PacketBatch) => void = () => undefined;
@@ -198,6 +198,15 @@ export class LinuxIo implements PacketIo {
       opened: ({ port, routed }) => port.start((batch, how) => this.#take(batch, how, routed)),
       closing: ({ port }) => this.#release(port),
     });
+    this.#paths = new BackendPaths({
+      uplink: config.interface,
+      network,
+      dipIds: this.#dipIds,
+      interfaces: this.#interfaces,
+      replyPaths: this.#replyPaths,
+      flowMaps: this.#flowMaps,
+      floating: this.#floating,
+    });
   }
 
   get counters(): PacketIoCounters {
@@ -233,10 +242,7 @@ export class LinuxIo implements PacketIo {
   }
 
   connect(dip: DipConfig, dipId: DipId): void {
-    // After a restore, an id may pass from one backend to another.
-    this.#disconnect((other, otherId) => (other === dip) !== (otherId === dipId));
-    this.#dipIds.set(dip, dipId);
-    this.#connect(dip, dipId);
+    this.#paths.connect(dip, dipId);
     if (dip.routed === true) this.#replyPaths.egress.changed();
   }
 
@@ -247,7 +253,7 @@ export class LinuxIo implements PacketIo {
   setDips(dips: readonly DipConfig[]): void {
     this.#dips = dips;
     this.#plan = null;
-    this.#disconnect((dip) => !dips.includes(dip));
+    this.#paths.disconnect((dip) => !dips.includes(dip));
     this.#flowMaps.flush();
     if (this.#unwatch !== null) this.#check();
   }
@@ -259,7 +265,7 @@ export class LinuxIo implements PacketIo {
       this.#programs.serveTap(this.#wire.tap);
       this.#routeMaps.setTap(this.#wire.tap.index);
       this.#unwatch = this.#network.watch(() => this.#checkSoon());
-      if (this.#programs.tookOver) this.#connectAhead();
+      if (this.#programs.tookOver) this.#paths.connectAhead();
       this.#check();
       if (this.#refusedSinceMs !== null) throw new AnantaError("FAILED_PRECONDITION", this.problem ?? "");
     } catch (caught) {
@@ -296,23 +302,14 @@ export class LinuxIo implements PacketIo {
 
   /** See `PacketIo.tap`. Only backends behind an interface get a tap, not this server itself. */
   tap(dipIds: readonly DipId[]): ReadonlyMap<DipId, PacketTap> {
-    const targets = new Map<DipId, TapTarget>();
-    for (const [{ nic, address }, dipId] of this.#dipIds) {
-      const served = nic === null || !dipIds.includes(dipId) ? undefined : this.#interfaces.named(nic);
-      if (!served?.backends) continue;
-      const { index, backends: port, side } = served;
-      targets.set(dipId, { index, port, backend: side === "cable" ? null : addressWords(address) });
-    }
-    this.#tapped = new Set([...targets.values()].map(({ port }) => port));
-    this.#connectAll();
-    return this.#taps.update(targets);
+    return this.#taps.update(this.#paths.tap(dipIds));
   }
 
   send(batch: PacketBatch): void {
     if (this.problem === STOPPED) return;
     for (let index = 0; index < batch.count; index++) {
       const link = batch.links[index]!; // index < count
-      const port = link === WIRE_LINK ? this.#wire : this.#portOf.get(link);
+      const port = link === WIRE_LINK ? this.#wire : this.#paths.portOf(link);
       if (port === undefined) {
         if (link !== HOST_LINK) this.#lost.no_route++; // the agent has handled packets to the host itself
         continue;
@@ -399,7 +396,7 @@ export class LinuxIo implements PacketIo {
     // An agent whose start fails leaves no table.
     if (this.#quarantine.hasBegun || !refusals.has(config.interface))
       this.#quarantine.keep(config.interface, this.#dips, this.#interfaces.all);
-    this.#connectAll();
+    this.#paths.connectAll();
     if (uplink !== null) this.#followUplink(uplink);
     this.#report(uplink, plan?.problem ?? null, refusals);
     this.#checks.tookMs = clock.nowMs() - startMs;
@@ -493,63 +490,6 @@ export class LinuxIo implements PacketIo {
 
   #release(port: Port & { takeLost(losses: PortLosses): void }): void {
     port.takeLost(this.#lost);
-    for (const [dipId, used] of this.#portOf) if (used === port) this.#portOf.delete(dipId);
-  }
-
-  // ---- backends ----
-
-  #disconnect(isOver: (dip: DipConfig, dipId: DipId) => boolean): void {
-    for (const [dip, dipId] of this.#dipIds) {
-      if (!isOver(dip, dipId)) continue;
-      const served = dip.nic === null ? undefined : this.#interfaces.named(dip.nic);
-      this.#flowMaps.disconnect(dipId);
-      this.#portOf.delete(dipId);
-      (dip.nic === null ? this.#replyPaths.server : served)?.dips.delete(dipId);
-      served?.backends?.setNeighbour(dipId, familyOf(dip.address) === "ipv6", null);
-      this.#dipIds.delete(dip);
-    }
-  }
-
-  /** Gives the new programs their endpoints before they replace those of a former agent. */
-  #connectAhead(): void {
-    this.#network.refresh();
-    for (const [{ nic, address }, dipId] of this.#dipIds) {
-      const from = this.#interfaces.linkOf(nic ?? this.#options.config.interface)?.index;
-      if (from === undefined) continue;
-      this.#flowMaps.connect(dipId, {
-        from,
-        to: nic === null ? 0 : from,
-        address: addressWords(address)!,
-        frame: null,
-      });
-    }
-    this.#flowMaps.flush();
-  }
-
-  #connectAll(): void {
-    for (const [dip, dipId] of this.#dipIds) this.#connect(dip, dipId);
-    this.#flowMaps.flush();
-  }
-
-  /** Updates the path to a backend in the ports and in the eBPF maps. */
-  #connect({ nic, routed = false, address: text }: DipConfig, dipId: DipId): void {
-    const address = addressWords(text)!; // the settings were checked
-    const { server } = this.#replyPaths;
-    const served = this.#interfaces.named(nic ?? this.#options.config.interface);
-    const port = nic === null ? (routed ? server?.routed : server?.port) : served?.backends;
-    if (!port || served === undefined) return;
-    const isIpv6 = familyOf(text) === "ipv6";
-    if (this.#portOf.get(dipId) !== port) {
-      this.#portOf.set(dipId, port);
-      (nic === null ? server : served)?.dips.set(text, dipId, routed);
-      if (nic !== null) served.backends?.setNeighbour(dipId, isIpv6, text);
-    }
-    (nic === null ? server : served)?.dips.setFloating(dipId, this.#floating.of(dipId));
-    const { index, side, backends } = served;
-    // Redirecting straight to the veth peer would bypass a tap, which listens at the host's end.
-    const isDirect =
-      side === "cable" && this.#network.view.linkAt(index)?.hasVethPeer === true && !this.#tapped.has(port);
-    const frame = isDirect ? (backends?.addressesTo(dipId, isIpv6) ?? null) : null;
-    this.#flowMaps.connect(dipId, { from: index, to: nic === null ? 0 : index, address, frame });
+    this.#paths.release(port);
   }
 }

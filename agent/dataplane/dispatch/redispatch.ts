@@ -28,7 +28,7 @@ import { isFragment } from "../../../lib/packet/ipv4.js";
 import { ALL_CLOSED, LAST_TRY, readBackendTag, TAG_BITS, tagOf } from "../../../lib/packet/backend-tag.js";
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
-import { HALF_OPEN } from "../flows/nat-state.js";
+import { HALF_OPEN } from "../flows/nat-queues.js";
 import type { PinnedFlowReporter } from "../flows/pinned-flows.js";
 import { hasSeenBackend, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";

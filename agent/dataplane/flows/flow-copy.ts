@@ -21,7 +21,8 @@ import type { SourcePorts } from "../carrier/source-ports.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
 import type { FlowOffload } from "./flow-offload.js";
 import type { NatFlow } from "./nat-flow.js";
-import { CLOSING, KEEPALIVE, type NatState, UDP_UNANSWERED } from "./nat-state.js";
+import { CLOSING, KEEPALIVE, UDP_UNANSWERED } from "./nat-queues.js";
+import type { NatState } from "./nat-state.js";
 import type { HostTables } from "../tables/tables.js";
 import { endOfRemote, FIN_INSIDE, FIN_OUTSIDE, restoreTcp, SEEN_OUTSIDE } from "./tcp-track.js";
 

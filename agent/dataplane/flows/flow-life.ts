@@ -29,16 +29,8 @@ import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import { sendKeepalive, sendResets } from "./idle-answers.js";
-import {
-  CLOSING,
-  HALF_OPEN,
-  INBOUND,
-  KEEPALIVE,
-  OUTBOUND,
-  UDP_ACTIVE,
-  UDP_ANSWERED,
-  UDP_UNANSWERED,
-} from "./nat-state.js";
+import { CLOSING, HALF_OPEN, KEEPALIVE, UDP_ACTIVE, UDP_ANSWERED, UDP_UNANSWERED } from "./nat-queues.js";
+import { INBOUND, OUTBOUND } from "./nat-state.js";
 import { LateKeepalives } from "./late-keepalives.js";
 import { followEndpoint } from "./reused-entries.js";
 import {

@@ -27,14 +27,12 @@ import {
   LOST_ENDS,
   RECORD_ACKNOWLEDGED,
   RECORD_SAVED,
-  RECORD_PACKETS,
   RECORD_COOKIE,
   RECORD_VERSION,
   RECORD_WORDS,
   type UnloggedFlow,
   type VipPort,
 } from "../../../lib/dataplane/offloaded-flow.js";
-import { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
@@ -44,7 +42,9 @@ import { type HostCounters, NO_COUNTER } from "../counters.js";
 import type { DirectFlows } from "./direct-flows.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { NatFlow } from "./nat-flow.js";
-import { CLOSING, INBOUND, type NatState } from "./nat-state.js";
+import { CLOSING } from "./nat-queues.js";
+import { INBOUND, type NatState } from "./nat-state.js";
+import { OffloadRecords } from "./offload-records.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
@@ -59,8 +59,6 @@ const PENDING_MAX = 16_384;
 const ADDED_MAX = 1_024;
 /** Time in ms for reading all records once. With more than `FIRST_RECORDS`, a round takes longer in proportion. */
 const ROUND_MS = 1_000;
-
-const HIGH = 0x1_0000_0000;
 
 export interface OffloadParts {
   readonly nat: NatState;
@@ -82,20 +80,8 @@ export class FlowOffload {
   kernelSnat: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
   readonly #parts: OffloadParts;
-  readonly #records: RecordAllocator;
+  readonly #records: OffloadRecords;
   readonly #scratch = new NatFlow();
-  /** Record by entry, and entry by record. Values are stored plus 1, so that 0 is `NOT_FOUND`. */
-  readonly #recordOf: Int32Array;
-  readonly #entryOf: Int32Array;
-  /** Number of records that the kernel has memory for, and whether it has refused more since the last `trim`. */
-  #usable = FIRST_RECORDS;
-  #isShort = false;
-  /** Version of each record when its flow was added. */
-  readonly #version: Uint32Array;
-  /** Last values read from each record's four counters, in their order. */
-  readonly #read: Float64Array;
-  /** Time in ms at which each record's counters were last read. */
-  readonly #readMs: Float64Array;
   /** Ring of pending entries and the times in ms at which they were added. */
   readonly #pending: Int32Array;
   readonly #pendingSinceMs: Float64Array;
@@ -115,14 +101,8 @@ export class FlowOffload {
     this.#parts = parts;
     this.kernelStats = new KernelStats(kernel, parts);
     const entries = parts.nat.records;
-    const records = new RecordAllocator(kernel === null ? 1 : kernel.records.length / RECORD_WORDS, entries.memory);
-    this.#records = records;
-    this.#recordOf = entries.column(Int32Array);
+    this.#records = new OffloadRecords(kernel, entries);
     this.#isPending = entries.column(Uint8Array);
-    this.#entryOf = records.column(Int32Array);
-    this.#version = records.column(Uint32Array);
-    this.#read = records.column(Float64Array, 4);
-    this.#readMs = records.column(Float64Array);
     this.#pending = new Int32Array(PENDING_MAX);
     this.#pendingSinceMs = new Float64Array(PENDING_MAX);
   }
@@ -130,10 +110,7 @@ export class FlowOffload {
   /** Returns the flows of the previous process that are still in use, longest idle first. Call it once, at start. */
   takeInherited(): readonly InheritedFlow[] {
     const flows = this.#kernel?.inherited() ?? [];
-    const isTaken = new Uint8Array(flows.reduce((end, { record }) => Math.max(end, record + 1), 0));
-    for (const { record } of flows) isTaken[record] = 1;
-    while (this.#records.end < isTaken.length) this.#records.take();
-    for (let record = isTaken.length - 1; record >= 0; record--) if (isTaken[record] === 0) this.#records.free(record);
+    this.#records.reserve(flows);
     return flows;
   }
 
@@ -145,10 +122,6 @@ export class FlowOffload {
   /** Releases the memory of free records. */
   trim(): void {
     this.#records.trim();
-    this.#isShort = false;
-    if (this.#records.end > FIRST_RECORDS) return;
-    this.#kernel?.fit(FIRST_RECORDS);
-    this.#usable = FIRST_RECORDS;
   }
 
   /** True if the kernel has kept the flows of a former process. */
@@ -162,7 +135,7 @@ export class FlowOffload {
   isInKernel(entry: number, nowMs: number, isLast: boolean): boolean {
     if (this.#kernel === null) return false;
     const isNew = !isLast && this.#parts.nat.history.ageMs(entry, nowMs) < 2 * PENDING_MS;
-    return this.#isOffloaded(entry) || (isNew && this.#mayOffload(entry, nowMs));
+    return this.#records.isValid(entry) || (isNew && this.#mayOffload(entry, nowMs));
   }
 
   /** Number of offloaded flows. */
@@ -175,7 +148,7 @@ export class FlowOffload {
    * way.
    */
   consider(entry: number, nowMs: number): void {
-    if (this.#kernel === null || this.#isOffloaded(entry)) return;
+    if (this.#kernel === null || this.#records.isValid(entry)) return;
     const { nat, sources } = this.#parts;
     const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     if (!this.#mayOffload(entry, nowMs)) this.#holdIfOpen(entry);
@@ -198,7 +171,7 @@ export class FlowOffload {
 
   /** Reserves the source of a carried flow while the flow is not offloaded. Returns true if the source is held. */
   holdSource(entry: number): boolean {
-    return !this.#isOffloaded(entry) && this.#parts.sources.hold(entry);
+    return !this.#records.isValid(entry) && this.#parts.sources.hold(entry);
   }
 
   /** Holds the source of an open carried flow. Evictable flows rely on the kernel's table of pending flows. */
@@ -210,23 +183,23 @@ export class FlowOffload {
 
   /** Updates an offloaded flow after a segment with these flags was tracked. */
   follow(entry: number, tcpFlags: number): void {
-    if (this.#kernel === null || this.#record(entry) === NOT_FOUND) return;
+    if (this.#kernel === null || this.#records.of(entry) === NOT_FOUND) return;
     if ((tcpFlags & (TCP_SYN | TCP_RST)) !== 0) this.forget(entry);
     else if ((tcpFlags & TCP_FIN) === 0) return;
     else if (hasBothFins(this.#parts.nat, entry)) this.forget(entry);
-    else this.#saveState(entry, this.#record(entry)); // the other side may still send for a long time
+    else this.#saveState(entry, this.#records.of(entry)); // the other side may still send for a long time
   }
 
   /** Ends the kernel's translation of the entry's flow. Its packets pass through the pipeline again. */
   forget(entry: number): void {
-    const record = this.#record(entry);
+    const record = this.#records.of(entry);
     if (this.#kernel === null || record === NOT_FOUND) return;
     this.#kernel.records[record * RECORD_WORDS + RECORD_VERSION]!++; // (M2)
     // Holding the source overwrites the flow's keys, but only in the map of the first `FIRST_RECORDS` records.
     if (!this.holdSource(entry) || record >= FIRST_RECORDS)
       this.#kernel.forget(record, this.#dipId(entry), this.#flow(entry));
     this.read(entry); // read last: other CPUs could forward packets until now
-    this.#release(entry, record);
+    this.#records.release(entry, record);
   }
 
   /** As `forget`, but also ends the kernel's translation of a new connection that is not offloaded yet. */
@@ -243,15 +216,15 @@ export class FlowOffload {
    * if there were any since the last call.
    */
   read(entry: number): boolean {
-    const record = this.#record(entry);
+    const record = this.#records.of(entry);
     if (this.#kernel === null || record === NOT_FOUND) return false;
     const { nat, counters } = this.#parts;
     const words = this.#kernel.records;
     const at = record * RECORD_WORDS;
-    const packetsIn = this.#since(record, 0);
-    const packetsOut = this.#since(record, 1);
-    const readMs = this.#readMs[record]!;
-    this.#readMs[record] = this.nowMs;
+    const packetsIn = this.#records.since(record, 0);
+    const packetsOut = this.#records.since(record, 1);
+    const readMs = this.#records.readMs[record]!;
+    this.#records.readMs[record] = this.nowMs;
     // Needed even without new packets: a FIN may have been tracked only after its ACK was read from the record.
     if (nat.protocol(entry) === PROTOCOL_TCP)
       trackOffloadedAcks(
@@ -262,8 +235,8 @@ export class FlowOffload {
         this.nowMs,
       );
     if (packetsIn + packetsOut === 0) return false;
-    const bytesIn = this.#since(record, 2);
-    const bytesOut = this.#since(record, 3);
+    const bytesIn = this.#records.since(record, 2);
+    const bytesOut = this.#records.since(record, 3);
     const lastMs = this.nowMs - this.#kernel.idleMs(record);
     nat.history.quiet(entry, readMs); // the new packets came after the last read
     nat.history.countFromKernel(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
@@ -287,13 +260,13 @@ export class FlowOffload {
     this.#watched = scopes;
     if (this.#kernel === null || scopes.length === 0) return;
     for (let entry = 0; entry < this.#parts.nat.end; entry++)
-      if (this.#record(entry) !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
+      if (this.#records.of(entry) !== NOT_FOUND && this.#isWatched(entry)) this.forget(entry);
   }
 
   /** Offloads all suitable flows, including pending ones. Call it before the process ends. */
   addAll(nowMs: number): void {
     for (let entry = 0; this.#kernel !== null && entry < this.#parts.nat.end; entry++)
-      if (!this.#isOffloaded(entry) && this.#mayOffload(entry, nowMs)) this.#add(entry);
+      if (!this.#records.isValid(entry) && this.#mayOffload(entry, nowMs)) this.#add(entry);
     this.flush();
   }
 
@@ -320,7 +293,7 @@ export class FlowOffload {
       const index = this.#pendingFirst;
       if (nowMs - this.#pendingSinceMs[index]! < PENDING_MS) break;
       const entry = this.#pending[index]!;
-      const isDue = !this.#isOffloaded(entry) && this.#mayOffload(entry, nowMs);
+      const isDue = !this.#records.isValid(entry) && this.#mayOffload(entry, nowMs);
       if (isDue && left-- === 0) return false;
       this.#pendingFirst = (index + 1) % PENDING_MAX;
       this.#pendingCount--;
@@ -347,7 +320,7 @@ export class FlowOffload {
     if (this.size === 0) return;
     for (let left = records; left > 0; left--) {
       const record = this.#next < this.#records.end ? this.#next : 0;
-      const entry = this.#entryOf[record]! - 1;
+      const entry = this.#records.entryOf(record);
       this.#next = record + 1;
       if (entry === NOT_FOUND) continue;
       const lost = this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE]! & LOST_ENDS;
@@ -374,7 +347,7 @@ export class FlowOffload {
     if (this.read(entry)) this.#parts.nat.queues.touch(entry, nowMs);
     this.forget(entry);
     if (this.#mayOffload(entry, nowMs)) this.#add(entry);
-    const record = this.#record(entry);
+    const record = this.#records.of(entry);
     if (record !== NOT_FOUND) this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE]! |= lostEnds;
     this.flush();
   }
@@ -390,7 +363,7 @@ export class FlowOffload {
     nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
     nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
     words[at + RECORD_COOKIE] = (words[at + RECORD_COOKIE]! & LOST_ENDS) | cookieOfDip(this.#dipId(entry));
-    this.#own(entry, record, version);
+    this.#records.own(entry, record, version, this.nowMs);
   }
 
   /** Ends the kernel's translation of inherited flows that get no entry. Their packets pass through the pipeline. */
@@ -414,15 +387,6 @@ export class FlowOffload {
   }
 
   // ---- records ----
-
-  #record(entry: number): number {
-    return this.#recordOf[entry]! - 1;
-  }
-
-  #isOffloaded(entry: number): boolean {
-    const record = this.#record(entry);
-    return record !== NOT_FOUND && this.#kernel!.records[record * RECORD_WORDS]! === this.#version[record]!;
-  }
 
   /**
    * True for established or half-closed TCP and UDP flows. FastPath flows and hairpin flows are excluded, because they
@@ -471,15 +435,15 @@ export class FlowOffload {
     const { sources } = this.#parts;
     if (sources.isOutdated(entry)) return;
     if (!this.#addKeys(entry)) return void this.holdSource(entry);
-    sources.offloaded(entry, this.#record(entry) < FIRST_RECORDS);
+    sources.offloaded(entry, this.#records.of(entry) < FIRST_RECORDS);
   }
 
   /** Returns false if the flow stays with the pipeline. */
   #addKeys(entry: number): boolean {
-    const before = this.#record(entry);
+    const before = this.#records.of(entry);
     // A SYN has invalidated the offloaded flow, but its record still has the old connection's last acknowledgement.
     if (before !== NOT_FOUND && hasFin(this.#parts.nat, entry)) return false;
-    const record = before === NOT_FOUND ? this.#takeRecord() : before;
+    const record = before === NOT_FOUND ? this.#records.take() : before;
     if (record === NOT_FOUND) return false;
     const { nat } = this.#parts;
     const words = this.#kernel!.records;
@@ -494,31 +458,8 @@ export class FlowOffload {
       return false;
     }
     this.kernelSnat?.leaves(entry);
-    this.#own(entry, record, version);
+    this.#records.own(entry, record, version, this.nowMs);
     return true;
-  }
-
-  #takeRecord(): number {
-    const record = this.#records.take();
-    if (record < this.#usable) return record;
-    this.#isShort ||= !this.#kernel!.fit(record + 1);
-    if (this.#isShort) this.#records.free(record);
-    else this.#usable = FIRST_RECORDS * Math.ceil((record + 1) / FIRST_RECORDS);
-    return this.#isShort ? NOT_FOUND : record;
-  }
-
-  #own(entry: number, record: number, version: number): void {
-    this.#recordOf[entry] = record + 1;
-    this.#entryOf[record] = entry + 1;
-    this.#version[record] = version;
-    this.#readMs[record] = this.nowMs;
-    for (let counter = 0; counter < 4; counter++) this.#since(record, counter);
-  }
-
-  #release(entry: number, record: number): void {
-    this.#recordOf[entry] = this.#entryOf[record] = 0;
-    this.#kernel!.records[record * RECORD_WORDS + RECORD_COOKIE] = 0; // older agents reuse it uncleared
-    this.#records.free(record);
   }
 
   #saveState(entry: number, record: number): void {
@@ -528,20 +469,6 @@ export class FlowOffload {
     words[at] = nat.direction[entry]! | (nat.tcpFlags[entry]! << 8) | (nat.acks[entry]! << 16);
     words[at + 1] = nat.finInside[entry]!;
     words[at + 2] = endOfRemote(nat, entry);
-  }
-
-  /** Increase of one of the record's four counters since the last call. */
-  #since(record: number, counter: number): number {
-    const words = this.#kernel!.records;
-    const at = record * RECORD_WORDS + RECORD_PACKETS + counter * 2;
-    let high = words[at + 1]!;
-    let low = words[at]!;
-    if (words[at + 1] !== high) [low, high] = [words[at]!, words[at + 1]!]; // the low word has just overflowed
-    const now = high * HIGH + low;
-    const index = record * 4 + counter;
-    const before = this.#read[index]!;
-    this.#read[index] = now;
-    return now - before;
   }
 
   // ---- flow of an entry ----

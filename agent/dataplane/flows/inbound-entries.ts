@@ -15,7 +15,8 @@ import { WELL_KNOWN_PORT_MAX } from "../inbound-admission.js";
 import { REMOTE } from "../records/flow-history.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
-import { HALF_OPEN, INBOUND, OUTBOUND, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-state.js";
+import { HALF_OPEN, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-queues.js";
+import { INBOUND, OUTBOUND } from "./nat-state.js";
 import { isServed } from "./tcp-track.js";
 import type { UnknownFlows } from "./unknown-flows.js";
 

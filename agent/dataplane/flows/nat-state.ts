@@ -28,7 +28,7 @@
  */
 import { AgedQueues, NO_RECORD } from "../../../lib/dataplane/aged-queues.js";
 import { FlowHasher } from "../../../lib/dataplane/flow-hash.js";
-import { IDLE_CLASSES_MAX, IdleClasses } from "../../../lib/dataplane/idle-classes.js";
+import { IdleClasses } from "../../../lib/dataplane/idle-classes.js";
 import { HOST_LAYOUT, type NatTimeouts } from "../../../lib/dataplane/layouts.js";
 import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -36,58 +36,30 @@ import type { Addresses } from "../tables/addresses.js";
 import type { LocatorTable } from "../tables/locator-table.js";
 import { FlowHistory } from "../records/flow-history.js";
 import type { NatFlow } from "./nat-flow.js";
+import {
+  CLOSING,
+  ESTABLISHED,
+  FLOWS_OVER,
+  HALF_OPEN,
+  HOLD_OWN,
+  HOLD_REMOTE,
+  HOLD_RESET,
+  IDLE_CLASS_FIRST,
+  lifetimesOf,
+  LINGERING_DATAGRAMS,
+  LINGERING_TCP,
+  stateName,
+  stateOf,
+  UDP_ACTIVE,
+  UDP_UNANSWERED,
+} from "./nat-queues.js";
 import { NOT_FOUND, WordIndex } from "../../../lib/dataplane/word-index.js";
-
-// Queues of entries by state. Each has its own lifetime.
-export const HALF_OPEN = 0;
-export const ESTABLISHED = 1;
-export const CLOSING = 2;
-export const HOLD_OWN = 3;
-export const HOLD_REMOTE = 4;
-export const HOLD_RESET = 5;
-export const UDP_ACTIVE = 6;
-export const UDP_ANSWERED = 7;
-/** Inbound only: the backend has not answered yet. */
-export const UDP_UNANSWERED = 8;
-/** Idle TCP connection. The backend was sent a keepalive and has not answered yet. */
-export const KEEPALIVE = 9;
-/** Queues of ended flows, in eviction order. Only the last queue protects a remote's TIME-WAIT. */
-const FLOWS_OVER = [UDP_ANSWERED, HOLD_OWN, HOLD_RESET, HOLD_REMOTE];
-/** First queue for idle times that rules set. Each distinct time has its own queue. */
-const IDLE_CLASS_FIRST = 10;
-/** Offsets from the queue of an idle time to the queues of lingering UDP and TCP flows with the same time. */
-const LINGERING_DATAGRAMS = IDLE_CLASS_FIRST + IDLE_CLASSES_MAX;
-const LINGERING_TCP = 2 * LINGERING_DATAGRAMS;
-
-/** State of the entries in a queue: the queue's number or, for lingering entries, that of their former queue. */
-const stateOf = (queue: number): number =>
-  queue < LINGERING_DATAGRAMS ? queue : queue < LINGERING_TCP ? UDP_UNANSWERED : CLOSING;
-
-export const NAT_STATE_NAMES = [
-  "half-open",
-  "established",
-  "closing",
-  "hold-closed-by-own-side",
-  "hold-closed-by-remote",
-  "hold-reset",
-  "udp",
-  "udp-answered",
-  "udp-unanswered",
-  "keepalive",
-] as const;
-
-/** Name of the state of an entry in this queue. */
-export const stateName = (queue: number, protocol: number): string =>
-  NAT_STATE_NAMES[stateOf(queue)] ?? (protocol === PROTOCOL_TCP ? "established" : "udp");
 
 export const INBOUND = 0;
 export const OUTBOUND = 1;
 
 /** Value of `#hasPort`: the port belongs to a mapping and is shared. */
 const SHARED_PORT = 2;
-
-/** Maximum number of entries that expire in one tick. */
-const EXPIRE_MAX = 4_096;
 
 /** Maximum window scale (RFC 7323 §2.3). */
 const WINDOW_SCALE_MAX = 14;
@@ -148,20 +120,7 @@ export class NatState {
   constructor(capacity: number, timeouts: NatTimeouts, hashKey: Uint8Array, addresses: Addresses, keepsHistory = true) {
     this.#addresses = addresses;
     this.baseFlows = Math.min(capacity, HOST_LAYOUT.flows);
-    const lifetimesMs = [
-      timeouts.halfOpenMs,
-      timeouts.establishedMs,
-      timeouts.closingMs,
-      timeouts.closedByOwnMs,
-      timeouts.closedByRemoteMs,
-      timeouts.resetMs,
-      timeouts.udpMs,
-      timeouts.udpAnsweredMs,
-      timeouts.udpUnansweredMs,
-      timeouts.keepaliveMs,
-      ...new Array<number>(IDLE_CLASSES_MAX).fill(0xffff_ffff),
-    ];
-    this.queues = new AgedQueues(capacity, [...lifetimesMs, ...lifetimesMs, ...lifetimesMs], addresses.records.memory);
+    this.queues = new AgedQueues(capacity, lifetimesOf(timeouts), addresses.records.memory);
     const records = (this.records = this.queues.records);
     this.direction = records.column(Uint8Array);
     this.tcpFlags = records.column(Uint8Array);
@@ -536,6 +495,4 @@ export class NatState {
   dipSlot(entry: number): number {
     return this.#outside.keys[entry * 4 + 3]! & 0xff_ffff;
   }
-
-  static readonly expireMax = EXPIRE_MAX;
 }

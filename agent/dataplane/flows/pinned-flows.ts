@@ -22,7 +22,8 @@ import type { MuxMessages } from "../mux-messages.js";
 import type { SecondChance } from "../second-chance.js";
 import type { OrphanedFlows } from "./orphaned-flows.js";
 import { FlowReports } from "./flow-reports.js";
-import { HALF_OPEN, INBOUND, UDP_UNANSWERED } from "./nat-state.js";
+import { HALF_OPEN, UDP_UNANSWERED } from "./nat-queues.js";
+import { INBOUND } from "./nat-state.js";
 import { hasSeenBackend, isEstablished } from "./tcp-track.js";
 
 /** Pauses in ms before the walks after a change. */

@@ -10,7 +10,8 @@ import type { HostParts } from "../host-parts.js";
 import { refusalOf } from "../inbound-admission.js";
 import { endOf } from "../records/flow-ends.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
-import { INBOUND, OUTBOUND, UDP_ANSWERED } from "./nat-state.js";
+import { UDP_ANSWERED } from "./nat-queues.js";
+import { INBOUND, OUTBOUND } from "./nat-state.js";
 import { mayReuse } from "./tcp-track.js";
 
 /** See `FlowLife`, which imports this file. */

@@ -23,7 +23,8 @@ import type { MuxMessages } from "../mux-messages.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { SlotHash } from "../tables/slot-hash.js";
 import { DONE, type Verdict } from "../verdict.js";
-import { HALF_OPEN, INBOUND } from "./nat-state.js";
+import { HALF_OPEN } from "./nat-queues.js";
+import { INBOUND } from "./nat-state.js";
 import type { PinnedFlowReporter } from "./pinned-flows.js";
 import { hasBothFins, isEstablished, isForeign, isRemnant } from "./tcp-track.js";
 

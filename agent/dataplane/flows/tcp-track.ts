@@ -33,16 +33,8 @@ import {
 import { hasTcpData } from "../../../lib/packet/parse.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
-import {
-  CLOSING,
-  HALF_OPEN,
-  HOLD_OWN,
-  HOLD_REMOTE,
-  HOLD_RESET,
-  INBOUND,
-  KEEPALIVE,
-  type NatState,
-} from "./nat-state.js";
+import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE } from "./nat-queues.js";
+import { INBOUND, type NatState } from "./nat-state.js";
 import type { SegmentSummary } from "./segment-summary.js";
 
 // Bits of NatState.tcpFlags.

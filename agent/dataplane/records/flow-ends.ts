@@ -7,9 +7,9 @@ import {
   HOLD_REMOTE,
   HOLD_RESET,
   KEEPALIVE,
-  type NatState,
   UDP_UNANSWERED,
-} from "../flows/nat-state.js";
+} from "../flows/nat-queues.js";
+import type { NatState } from "../flows/nat-state.js";
 import { hasFin, wasResetByRemote } from "../flows/tcp-track.js";
 
 export const FLOW_ENDS = [

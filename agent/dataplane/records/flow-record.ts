@@ -12,7 +12,8 @@ import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js
 import type { HostCounters } from "../counters.js";
 import { END_DROPPED, FLOW_ENDS, type FlowEnd, isClosedBySide, isFailure } from "./flow-ends.js";
 import { BACKEND, msFrom, REMOTE } from "./flow-history.js";
-import { INBOUND, type NatState, OUTBOUND, stateName } from "../flows/nat-state.js";
+import { stateName } from "../flows/nat-queues.js";
+import { INBOUND, type NatState, OUTBOUND } from "../flows/nat-state.js";
 import type { HostTables } from "../tables/tables.js";
 import { FIN_INSIDE, FIN_OUTSIDE } from "../flows/tcp-track.js";
 

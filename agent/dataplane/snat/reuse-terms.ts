@@ -16,7 +16,8 @@
 import type { Offer } from "../../../lib/dataplane/kernel-ports.js";
 import { HELD_FRAGMENT_MS } from "../../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
-import { HOLD_REMOTE, HOLD_RESET, type NatState, UDP_ANSWERED } from "../flows/nat-state.js";
+import { HOLD_REMOTE, HOLD_RESET, UDP_ANSWERED } from "../flows/nat-queues.js";
+import type { NatState } from "../flows/nat-state.js";
 import { FIN_INSIDE, isAborted, knowsSequences, wasResetByRemote } from "../flows/tcp-track.js";
 
 /**
