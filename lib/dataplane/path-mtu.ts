@@ -150,7 +150,7 @@ export class PathMtus {
 
   /** Removes MTUs that were learned ten minutes ago. Call it from time to time. */
   expire(nowMs: number): void {
-    if (this.#records.size === 0 || ((nowMs - this.#expiredAt) | 0) < EXPIRE_EVERY_MS) return;
+    if (this.#records.size === 0 || (nowMs - this.#expiredAt) >>> 0 < EXPIRE_EVERY_MS) return;
     this.#expiredAt = nowMs | 0;
     for (let record = 0; record < this.#records.capacity; record++)
       if (this.#records.isUsed(record) && this.#isOld(record, nowMs | 0)) this.#remove(record);

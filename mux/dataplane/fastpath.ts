@@ -116,7 +116,7 @@ export class Fastpath {
   segment(entry: number, header: PacketHeader, rule: number, dipSlot: number, now: number, out: PacketBatch): void {
     const flows = this.#flows;
     const at = flows.redirectedAt(entry);
-    if (at === NEVER || (at !== 0 && ((now - at) | 0) < AGAIN_MS)) return;
+    if (at === NEVER || (at !== 0 && (now - at) >>> 0 < AGAIN_MS)) return;
     const tables = this.#tables;
     if (tables.muxKey === null || tables.rules.staysOnMuxes(rule)) return;
     const vip = tables.vips.find(header.source0, header.source1, header.source2, header.source3);
@@ -190,7 +190,7 @@ export class Fastpath {
     const at = flows.redirectedAt(entry);
     // FastPath may have been enabled after the flow was offloaded, so the pipeline must see its segments again.
     if (at === 0 && this.#tables.muxKey !== null && flows.protocol(entry) === PROTOCOL_TCP) flows.takeBack(entry);
-    if (at === 0 || at === NEVER || ((now - at) | 0) > REDIRECT_LIFETIME_MS) return;
+    if (at === 0 || at === NEVER || (now - at) >>> 0 > REDIRECT_LIFETIME_MS) return;
     const { source, ports, vipId } = flows.key(entry);
     const member = flows.member(entry);
     const vip = vips.find(...source);

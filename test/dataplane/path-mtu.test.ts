@@ -85,6 +85,17 @@ describe("path MTUs", () => {
     expect(told(paths, host(1), 1_000, 900, laterMs)).toBe(-1);
   });
 
+  it.each([0, 24, 25, 49, 50])("end for the kernel, too, if the first one is learned after %i days", (days) => {
+    const paths = new PathMtus(64, FABRIC);
+    const mtus: number[] = [];
+    paths.onChange = (_a, _b, _c, _d, mtu) => mtus.push(mtu);
+    const nowMs = days * 86_400_000;
+    paths.admit(words(host(1)), 0, 1_400, nowMs);
+    told(paths, host(1), 1_400, 1_300, nowMs);
+    paths.expire(nowMs + 600_000);
+    expect(mtus).toEqual([1_300, FABRIC]);
+  });
+
   it("of other hosts stay when a full table gets an update for a known one", () => {
     const paths = new PathMtus(64, FABRIC);
     for (let n = 0; n < 64; n++) {

@@ -136,6 +136,13 @@ describe("FastPath at the MUX", () => {
     expect(messages(bench.send(tcp(CLIENT, SERVER, "A")), hostOf).map(({ sequence }) => sequence)).toEqual([3, 4]);
   });
 
+  it("repeats that for a connection whose last redirect is 25 days old", () => {
+    const bench = new MuxBench(site);
+    bench.send(tcp(CLIENT, SERVER, "S"), tcp(CLIENT, SERVER, "A"));
+    bench.nowMs += 25 * 86_400_000;
+    expect(messages(bench.send(tcp(CLIENT, SERVER, "A")), hostOf)).toHaveLength(2);
+  });
+
   it.each([
     ["from outside", "198.51.100.7:4000", site],
     ["from a VIP's port that nobody has", `${CLIENT_VIP}:20000`, site],
