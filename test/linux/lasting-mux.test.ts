@@ -85,6 +85,15 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
     for (const spy of spies) spy.mockRestore();
   }
 
+  /** Stops the ticks and the answers of the process, as if it had hung a minute ago. */
+  function hang(): void {
+    holder.mux.isLate = true;
+    holder.mux.io.program.markAlive(process.hrtime.bigint() - 60_000_000_000n);
+    const spy = vi.spyOn(HeldVips.prototype, "answerFor").mockReturnValue();
+    holder.responder.close();
+    spy.mockRestore();
+  }
+
   /** Sends the frames and a SYN. Returns the answers for VIPs that come before the SYN's tunnel packet. */
   async function answersTo(...frames: readonly Uint8Array[]): Promise<readonly Uint8Array[]> {
     for (const frame of frames) wire.sendFrame(frame);
@@ -96,6 +105,7 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
   }
 
   const toAll = (frame: Uint8Array): Uint8Array => frame.slice().fill(0xff, 0, 6);
+  const lateAnswers = (vip: IpAddress): readonly Uint8Array[] => [toAll(answerOf(vip)), answerOf(vip)];
 
   describe.each([
     ["xdp", "best"],
@@ -135,7 +145,7 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
     await start();
     const questions = VIPS.map(questionFor);
     holder.mux.isLate = true;
-    const late = VIPS.flatMap((vip) => [toAll(answerOf(vip)), answerOf(vip)]);
+    const late = VIPS.flatMap(lateAnswers);
     await eventually(async () => expect(await answersTo(...questions)).toEqual(late));
     holder.mux.isLate = false;
     await eventually(async () => expect(await answersTo(...questions)).toEqual(VIPS.map(answerOf)));
@@ -147,8 +157,29 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
     const other = VIPS.find((each) => each !== vip)!;
     expect(await answersTo(questionFor(vip))).toContainEqual(answerOf(vip));
     expect(await answersTo(neighbourProbe(vip, PEER_MAC), questionFor(vip))).toHaveLength(2);
+    const ofSuccessor = neighbourAnnouncement(vip, MUX_MAC); // which may be killed before it has its own filters
+    expect(await answersTo(ofSuccessor, questionFor(vip))).toEqual(lateAnswers(vip));
     const answers = await answersTo(neighbourAnnouncement(vip, PEER_MAC), questionFor(vip), questionFor(other));
-    expect(answers).toEqual([toAll(answerOf(other)), answerOf(other)]);
+    expect(answers).toEqual(lateAnswers(other));
+  });
+
+  // A lone MUX does not defend a VIP of which one pool is on a silent host, but goes on serving its other ports.
+  it("answers for VIPs that it holds without defending them, while it hangs", async () => {
+    await start();
+    holder.responder.answerFor(VIPS, []);
+    hang();
+    expect(await answersTo(...VIPS.map(questionFor))).toEqual(VIPS.flatMap(lateAnswers));
+  });
+
+  // The announcer may be a stray device, or a MUX that has died since.
+  it("answers again while it hangs, when a question is repeated that the VIP's last announcer leaves open", async () => {
+    await start();
+    hang();
+    const questions = VIPS.map(questionFor);
+    const announcements = VIPS.map((vip) => neighbourAnnouncement(vip, PEER_MAC));
+    expect(await answersTo(...announcements, ...questions)).toEqual([]);
+    await eventually(async () => expect(await answersTo(...questions)).toEqual(VIPS.flatMap(lateAnswers)));
+    expect(await answersTo(...announcements, ...questions)).toEqual([]);
   });
 
   it.each(VIPS)("gives %s up at its next answer if the announcement was lost", async (vip) => {

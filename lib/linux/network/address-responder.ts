@@ -92,7 +92,7 @@ export class AddressResponder {
   answerFor(addresses: readonly IpAddress[], defended = addresses): void {
     this.#defended = new Set(defended);
     this.#addresses = new Set(addresses);
-    this.#kernel?.answerFor(this.#link, this.#defended);
+    this.#kernel?.answerFor(this.#link, this.#addresses);
     this.#joinGroups(addresses.filter((address) => familyOf(address) === "ipv6").map(solicitedNodeGroup));
   }
 

@@ -6,6 +6,8 @@
 // (N1) When another server announces a VIP, the program stops answering for that VIP until the process has run again.
 // (N2) While the process is late or has ended, each reply is also broadcast. A MUX that has taken over the VIP then
 //      announces it again, which repairs a lost announcement.
+// (N3) A neighbour repeats its request if nobody answers: the announcer may have died since. The program of a late
+//      process then answers again, as the process would. That of an ended process stays silent.
 #pragma once
 #include "mux.h"
 
@@ -16,6 +18,10 @@
 #define SOLICITED 0x40
 #define OVERRIDE 0x20
 #define TARGET_LINK_ADDRESS 2
+// Bounds of the time after which a request counts as repeated, in units of 2^20 ns. Neighbours wait 1 or 2 s. An
+// earlier copy may come from a bond or a loop.
+#define REPEATED_FROM 300
+#define REPEATED_UNTIL 3000
 
 struct mac {
   __u16 half[3];
@@ -25,11 +31,11 @@ struct held_key {
   struct address vip;
   __u32 interface;
 };
-// `claimed`: value of `shared.alive` at the last announcement of another server.
+// `claimed`: value of `shared.alive` at the last announcement of another server. `asker`, `asked_at`: a request since
+// then that the program has left to that server.
 struct held_vip {
-  struct mac mac;
-  __u16 unused;
-  __u32 claimed;
+  struct mac mac, asker;
+  __u32 claimed, asked_at;
 };
 HASH_MAP(held_vips, struct held_key, struct held_vip, 16384);
 
@@ -60,15 +66,28 @@ static __always_inline bool is_same_mac(const struct mac *a, const struct mac *b
   return !((a->half[0] ^ b->half[0]) | (a->half[1] ^ b->half[1]) | (a->half[2] ^ b->half[2]));
 }
 
-// Returns the VIP's entry if the program should reply. `claimant`: sender of an announcement, or null for a request.
-static __always_inline struct held_vip *to_answer(const struct held_key *key, const struct mac *claimant,
-                                                  bool is_orphan) {
+// True if the sender of the remembered request asks again. Remembers this request if that one is too old.
+static __always_inline bool is_repeated(struct held_vip *held, const struct mac *asker) {
+  __u32 now = bpf_ktime_get_coarse_ns() >> 20, waited = now - held->asked_at;
+  if (waited <= REPEATED_UNTIL) return waited >= REPEATED_FROM && is_same_mac(asker, &held->asker);
+  held->asker = *asker;
+  held->asked_at = now;
+  return false;
+}
+
+// Returns the VIP's entry if the program should reply to a request or an announcement of `sender`.
+static __always_inline struct held_vip *to_answer(const struct held_key *key, const struct mac *sender,
+                                                  bool is_announcement, bool is_orphan) {
   struct held_vip *held = bpf_map_lookup_elem(&held_vips, key);
   if (!held) return 0;
-  if (!claimant) return held->claimed == shared.alive ? 0 : held;
-  // This server's own announcements arrive here, too. After the process has ended, they come from the next process.
-  if (is_orphan || !is_same_mac(claimant, &held->mac)) held->claimed = shared.alive; // (N1)
-  return 0;
+  if (is_announcement) {
+    if (is_same_mac(sender, &held->mac)) return 0; // from this process or the next one
+    held->claimed = shared.alive;                  // (N1)
+    held->asked_at = 0;
+    return 0;
+  }
+  if (held->claimed == shared.alive && !is_orphan && is_repeated(held, sender)) held->claimed = 0; // (N3)
+  return held->claimed == shared.alive ? 0 : held;
 }
 
 // Sends the reply that the caller has written into `skb`, and returns the action.
@@ -92,7 +111,7 @@ static __noinline int answer_arp(struct __sk_buff *skb, bool is_orphan) {
   if (!sender || (sender != target && arp.operation != bpf_htons(ARP_REQUEST))) return TC_ACT_UNSPEC;
   struct held_key key = {mapped_ipv4(target), skb->ifindex};
   struct mac asker = arp.sender_mac;
-  struct held_vip *held = to_answer(&key, sender == target ? &asker : 0, is_orphan);
+  struct held_vip *held = to_answer(&key, &asker, sender == target, is_orphan);
   if (!held) return TC_ACT_UNSPEC;
   struct mac own = held->mac;
   arp = (struct arp){arp.hardware, arp.protocol,           arp.lengths, bpf_htons(ARP_REPLY),
@@ -114,7 +133,7 @@ static __noinline int answer_solicitation(struct __sk_buff *skb, bool is_orphan)
   if (message->ip.hop_limit != DISCOVERY_HOP_LIMIT || message->code || (!is_question && !is_announcement))
     return TC_ACT_UNSPEC;
   struct held_key key = {message->target, skb->ifindex};
-  struct held_vip *held = to_answer(&key, is_announcement ? &asker : 0, is_orphan);
+  struct held_vip *held = to_answer(&key, &asker, is_announcement, is_orphan);
   if (!held) return TC_ACT_UNSPEC;
   __u32 bytes = sizeof answer - sizeof message->ip;
   message->ip.payload_len = bpf_htons(bytes);
