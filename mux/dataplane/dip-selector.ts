@@ -295,10 +295,11 @@ export class DipSelector {
     if (!rules.dispatches(rule)) return isCopy ? member : this.#tables.memberByHash(rule, slotHash);
     const ruleBit = rules.ruleBits[rule]!;
     if (!isCopy) {
-      // As in the kernel, a SYN for the ports of an open connection needs no successor.
-      const isOpen = counts && entry !== NOT_FOUND && this.#handshakes.isOpen(entry);
-      member = isOpen ? this.#flows.member(entry) : NOT_FOUND;
-      if (!isOpen || !pool.takesFlows(member) || !loads.isReady(member, slotHash, ruleBit))
+      // As in the kernel (C5), a SYN for the ports of an open connection needs no successor, and spares other rivals.
+      const stays =
+        counts && entry !== NOT_FOUND && (this.#handshakes.isOpen(entry) || synCache.hasOtherRival(tableHash));
+      member = stays ? this.#flows.member(entry) : NOT_FOUND;
+      if (!stays || !pool.takesFlows(member) || !loads.isReady(member, slotHash, ruleBit))
         member = this.#tables.dispatchedMember(rule, slotHash, counts);
     }
     this.tag = member === owner ? TO_OWNER : tagOf(members.dipId(member));

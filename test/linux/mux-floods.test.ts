@@ -172,6 +172,26 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     },
   );
 
+  // Among so many flows, dozens of pairs share a record of the SYN cache.
+  it.each([
+    ["program", dipOf],
+    ["pipeline", (packet: Uint8Array) => bench.send(packet)[0]?.[DIP_AT]],
+  ])("serves such clients if the %s gets the SYNs of others with the same record in the SYN cache", (_, send) => {
+    begin();
+    const ports = numbers(2_000, 40_000);
+    for (const port of ports) {
+      handshake(port, 1);
+      if (port % 100 === 99) bench.elapse(1);
+    }
+    for (const port of ports) dipOf(segment(port, "FA", 2));
+    const [early, others] = [ports.filter((port) => port % 2 === 0), ports.filter((port) => port % 2 === 1)];
+    const ofSyns = early.toReversed().map((port) => dipOf(segment(port, "S", 1_000_000)));
+    flood(1_000); // their reports are lost
+    const ofOthers = others.toReversed().map((port) => send(segment(port, "S", 1_000_000)));
+    const ofAcks = [...others, ...early].toReversed().map((port) => dipOf(segment(port, "A", 1_000_001)));
+    expect([...ofSyns, ...ofOthers].filter((dip, at) => dip !== ofAcks[at])).toEqual([]);
+  });
+
   it.each([
     ["least connections", 80, () => undefined],
     ["a changed pool", 80, () => bench.change(upsert(poolItem(...equalMembers(3, 4))))],

@@ -8,7 +8,8 @@
  * the next report of its host corrects the count.
  *
  * A *rival* is a handshake whose five-tuple has a flow entry for another member. During a flood its record may be the
- * only state of that handshake, so for 5 to 10 s only another rival evicts it.
+ * only state of that handshake, so for 5 to 10 s only another rival evicts it. A SYN that would become that other
+ * rival stays at the member of its flow entry instead, if that member is ready.
  */
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -48,14 +49,21 @@ export class SynCache {
     return isCopy ? this.#words[at + RECORD.member]! : NOT_FOUND;
   }
 
+  /** True if the record for this table hash has the half-open rival of another flow. */
+  hasOtherRival(tableHash: number): boolean {
+    const words = this.#words;
+    const at = (tableHash & (RECORDS - 1)) * RECORD.words;
+    const hasRival = words[at + RECORD.stage] === HALF_OPEN && words[at + RECORD.is_rival] !== 0;
+    return hasRival && words[at + RECORD.table_hash] !== tableHash;
+  }
+
   /** Records and counts a SYN that goes to the member. */
   begin(tableHash: number, sequence: number, member: number, generation: number, isRival: boolean): void {
     if (this.memberOfCopy(tableHash, sequence) === member) return;
     const words = this.#words;
     const at = (tableHash & (RECORDS - 1)) * RECORD.words;
     this.#loads.begun(member);
-    const hasRival = words[at + RECORD.stage] === HALF_OPEN && words[at + RECORD.is_rival] !== 0;
-    if (hasRival && words[at + RECORD.table_hash] !== tableHash && !isRival) return;
+    if (!isRival && this.hasOtherRival(tableHash)) return;
     words[at + RECORD.table_hash] = tableHash;
     words[at + RECORD.sequence] = sequence;
     words[at + RECORD.member] = member;

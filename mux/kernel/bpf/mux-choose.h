@@ -17,7 +17,8 @@
 //      `mux-alone.h`.
 // (C4) No packet is dropped for a missing rule or DIP while the pipeline is changing the tables.
 // (C5) With least connections, a SYN with the five-tuple of an open or half-open connection stays with that member, if
-//      the member is READY. So SYNs that a flood repeats do not reach the pipeline.
+//      the member is READY. So SYNs that a flood repeats do not reach the pipeline. The same holds after a close, if
+//      the SYN would evict another flow's rival from the SYN cache: that flow's ACK would miss its member.
 // (C6) In a flood, a flow is forwarded without state only if its next packets will find the same DIP: no table has its
 //      five-tuple, and it goes to the owner of its Maglev slot. Least connections is suspended meanwhile.
 #pragma once
@@ -142,7 +143,7 @@ static __always_inline struct decision choose_after(const struct former *former,
   // The packet begins a flow, which may reuse the five-tuple of an earlier one (C5).
   bool is_in_flood = is_flooded(vip, flow->queue) && former->dip == UNSEEN;
   bool counts = has_flag(flow, COUNTS) && !is_in_flood && !(former->dip == UNSEEN && vip->rest_ms);
-  struct decision decision = bind(flow, former->is_open ? former->binding.member : ABSENT, counts);
+  struct decision decision = bind(flow, former->stays ? former->binding.member : ABSENT, counts);
   if (former->dip == UNSURE || would_move(flow, former, decision)) {
     if (!may_go_alone) return for_pipeline(); // (C3)
     if (decision.dip >= 0) return (struct decision){decision.dip, MOVES, decision.tag, decision.binding};

@@ -104,6 +104,11 @@ static __always_inline struct cached_syn *find_cached_syn(__u32 table_hash) {
   return cached && cached->table_hash == table_hash && cached->stage != FREE ? cached : 0;
 }
 
+// True for the half-open rival of a flow with another table hash. The entry may be the only state of that handshake.
+static __always_inline bool is_other_rival(const struct cached_syn *cached, __u32 table_hash) {
+  return cached && cached->stage == HALF_OPEN && cached->is_rival && cached->table_hash != table_hash;
+}
+
 // Returns the member that got an earlier copy of this SYN, or ABSENT.
 static __always_inline __s32 member_of_copy(__u32 table_hash, __u32 sequence) {
   struct cached_syn *cached = find_cached_syn(table_hash);
@@ -116,7 +121,7 @@ struct pick {
 };
 
 // Picks the member for a SYN to a rule with DISPATCHES. `owner`: the owner of its Maglev slot. `open_at`: the member of
-// an open connection with the same five-tuple, or ABSENT. `counts`: use least connections.
+// an earlier flow that `stays` (`struct former`), or ABSENT. `counts`: use least connections.
 static __always_inline struct pick dispatch(const struct flow *flow, const struct pool *pool, __s32 owner,
                                             __s32 open_at, bool counts) {
   if (counts && !cached_syn_at(flow->table_hash)) return (struct pick){UNSURE}; // the array has not grown yet
@@ -143,8 +148,7 @@ static __always_inline void count_syn(struct cached_syn syn) {
   struct cached_syn *cached = cached_syn_at(syn.table_hash);
   struct load *load = load_of(syn.member);
   if (!cached || !load || member_of_copy(syn.table_hash, syn.sequence) == syn.member) return;
-  bool is_kept =
-      cached->stage == HALF_OPEN && cached->is_rival && cached->table_hash != syn.table_hash && !syn.is_rival;
+  bool is_kept = is_other_rival(cached, syn.table_hash) && !syn.is_rival;
   if (!is_kept) *cached = syn;
   load->begun++;
   load->half_open++;

@@ -14,7 +14,7 @@ struct former {
   __s32 dip;
   struct binding binding;
   __u32 marks;
-  bool is_open; // the client has not closed the flow, and no later SYN has gone to another member
+  bool stays; // with least connections, a SYN prefers the flow's member; see C5 in `mux-choose.h`
 };
 
 // True if the program may move an entry without the pipeline: the client has closed the earlier connection, and the
@@ -51,7 +51,9 @@ static __always_inline struct former former_of_entry(const struct flow *flow, st
   struct binding binding = binding_in(state);
   __s32 dip = dip_of(binding, flow->protocol);
   if (dip < 0 || state & HAS_SUCCESSOR || has_rival) dip = UNSURE;
-  return (struct former){dip, binding, state & MARKS, !(state & (CLOSED | HAS_SUCCESSOR))};
+  bool stays = !(state & (CLOSED | HAS_SUCCESSOR)) ||
+               (has_flag(flow, COUNTS) && is_other_rival(cached_syn_at(flow->table_hash), flow->table_hash));
+  return (struct former){dip, binding, state & MARKS, stays};
 }
 
 // A SYN replaces a closed pending flow after REPORT_MS, when the report of that flow counts as lost.
