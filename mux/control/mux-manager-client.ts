@@ -232,7 +232,7 @@ export class MuxManagerClient {
       lease: this.#lease.state(nowMs),
       leaseLeftMs: this.#lease.leftMs(nowMs),
       ...this.#follower.status(),
-      pool: this.#watched.pool.map(({ name }) => name).sort(),
+      pool: this.#watched.pool.sort(),
     };
   }
 

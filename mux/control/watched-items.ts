@@ -2,7 +2,7 @@
  * [pure] Keeps the few items of the projection that the control side of a MUX needs: the VIPs to announce with their
  * rules, and the members of the pool. All other items are stored in the tables only.
  */
-import type { IpAddress, MuxId } from "../../lib/core/brands.js";
+import type { IpAddress } from "../../lib/core/brands.js";
 import type { TableDelta } from "../../lib/dataplane/contract.js";
 import {
   muxItemKey,
@@ -66,8 +66,9 @@ export class WatchedItems {
     return null;
   }
 
-  get pool(): readonly { readonly muxId: MuxId; readonly name: string }[] {
-    return [...this.#peers.values()].map(({ muxId, name }) => ({ muxId, name }));
+  /** Names of the pool's members. */
+  get pool(): string[] {
+    return [...this.#peers.values()].map(({ name }) => name);
   }
 
   #put(item: MuxItem): void {

@@ -3,7 +3,7 @@
  * selects the DIP by flow table, stick table and Maglev table.
  *
  * Invariants
- * (S1) With second chance, a TCP flow first seen in mid-stream gets no entry: it may be at its slot's former owner.
+ * (S1) A TCP flow first seen in mid-stream gets no entry: second chance may find it at its slot's former owner.
  * (S2) When a rule gets another pool, a flow first seen in mid-stream may belong to the former pool. Its segments are
  *      dropped for a second. Its host reports the flow in that time, and the client retransmits.
  * (S3) In a flood, a new flow gets no entry if its next packets find the same DIP without one.
@@ -50,8 +50,6 @@ export interface DipSelectorParts {
   readonly encapsulator: Encapsulator;
   /** Header of the current packet. The pipeline fills it. */
   readonly header: PacketHeader;
-  /** True if agents use second chance: they forward segments of flows that they do not know. */
-  readonly secondChance: boolean;
 }
 
 export class DipSelector {
@@ -75,9 +73,8 @@ export class DipSelector {
   readonly #encapsulator: Encapsulator;
   readonly #header: PacketHeader;
   readonly #quoted = createPacketHeader();
-  readonly #secondChance: boolean;
 
-  constructor({ tables, flows, handshakes, pinned, fastpath, encapsulator, header, secondChance }: DipSelectorParts) {
+  constructor({ tables, flows, handshakes, pinned, fastpath, encapsulator, header }: DipSelectorParts) {
     this.#tables = tables;
     this.#flows = flows;
     this.#handshakes = handshakes;
@@ -85,7 +82,6 @@ export class DipSelector {
     this.#fastpath = fastpath;
     this.#encapsulator = encapsulator;
     this.#header = header;
-    this.#secondChance = secondChance;
   }
 
   /** Returns the DIP slot for the parsed packet, or the complement of a drop reason's number. */
@@ -238,7 +234,7 @@ export class DipSelector {
     let member = isFirst
       ? this.#memberForSyn(entry, this.#tableHash(vipId, ports), slotHash, this.#sequence(batch), counts)
       : this.#tables.memberByHash(rule, slotHash);
-    if (member === NOT_FOUND && isTcp && !isFirst && this.#secondChance) member = rules.pool(rule).selectResting(hash);
+    if (member === NOT_FOUND && isTcp && !isFirst) member = rules.pool(rule).selectResting(hash);
     if (member === NOT_FOUND) {
       const { item } = rules.pool(rule);
       if (isTcp && !isFirst && item?.active !== undefined) this.#encapsulator.reset(batch, header, now, out);
@@ -247,7 +243,7 @@ export class DipSelector {
     }
     const dipSlot = members.dipSlot[member]!;
     if (dipSlot === NOT_FOUND) return ~DROP.no_dip;
-    if (isTcp && !isFirst && this.#secondChance) {
+    if (isTcp && !isFirst) {
       if (entry !== NOT_FOUND) flows.release(entry); // stale
       if (rules.isMoved(rule)) return ~DROP.rule_moved; // (S2)
       return dipSlot; // (S1)
@@ -357,8 +353,7 @@ export class DipSelector {
     if (rule === NOT_FOUND) return owner === NO_OWNER ? NOT_FOUND : dips.find(targetOf(owner));
     let member = this.#tables.memberByHash(rule, this.#tables.slotHash(quoted, rule, ports, hash));
     // the same fallback as `#balance` uses for a segment in mid-stream
-    if (member === NOT_FOUND && protocol === PROTOCOL_TCP && this.#secondChance)
-      member = rules.pool(rule).selectResting(hash);
+    if (member === NOT_FOUND && protocol === PROTOCOL_TCP) member = rules.pool(rule).selectResting(hash);
     return member === NOT_FOUND ? NOT_FOUND : members.dipSlot[member]!;
   }
 }

@@ -69,8 +69,6 @@ export interface MuxDataplaneOptions {
   readonly fabricMtuBytes?: number;
   /** Outer source address of IPv6 tunnel packets. Default: none, and IPv6 locators are "unsupported". */
   readonly addressIpv6?: IpAddress;
-  /** True if agents use second chance; default true. */
-  readonly secondChance?: boolean;
   /** One packet in this many is sampled to find the clients with the most packets; 0: none. Default 1,000. */
   readonly sampleOneIn?: number;
   /**
@@ -78,8 +76,6 @@ export interface MuxDataplaneOptions {
    * lost packets show overload.
    */
   readonly packetsPerSecondMax?: number;
-  /** Seed of the random drops for fair shares. */
-  readonly seed?: number;
   /** Tables shared with the kernel's program, which forwards most packets by itself. Default: no program. */
   readonly kernel?: KernelMemory;
   /** Routes of that program. */
@@ -175,8 +171,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     options.addressIpv6 === undefined || parseIpv6(options.addressIpv6) !== null,
     "the outer source towards IPv6 locators is an IPv6 address",
   );
-  const { secondChance = true } = options;
-  const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel, secondChance);
+  const kernel = options.kernel === undefined ? null : new KernelTables(options.kernel);
   const flowTable = new FlowTable(layout, { ...MUX_TIMEOUTS, ...options.timeouts }, kernel);
   const tables = new MuxTables(layout, flowTable, { hasIpv6Locators: addressIpv6 !== null }, kernel);
   const hitters = new HeavyHitters(HEAVY_HITTERS);
@@ -186,8 +181,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     sentResets,
     address,
     addressIpv6,
-    secondChance,
-    seed: options.seed ?? address,
+    seed: address,
     fabricMtuBytes: options.fabricMtuBytes ?? FABRIC_MTU_BYTES,
     kernel,
   });

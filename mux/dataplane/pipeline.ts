@@ -61,8 +61,6 @@ const RECEIVED_PACKETS = 0;
 const RECEIVED_BYTES = 1;
 
 export interface MuxPipelineOptions extends EncapsulatorOptions {
-  /** True if agents use second chance: they forward segments of flows that they do not know. */
-  readonly secondChance: boolean;
   /** Maximum length of a packet in bytes, with its outer header. */
   readonly fabricMtuBytes: number;
   /** Null: the kernel forwards nothing by itself. */
@@ -127,7 +125,6 @@ export class MuxPipeline {
       fastpath: this.fastpath,
       encapsulator: this.#encapsulator,
       header: this.#header,
-      secondChance: options.secondChance,
     });
     this.#fairDrops = new RandomDrops(options.seed);
     const held = { capacity: layout.heldFragments, lifetimesMs: [HELD_FRAGMENT_MS] };

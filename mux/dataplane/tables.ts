@@ -305,7 +305,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     switch (item.kind) {
       case "vip":
         // supported items have valid addresses
-        this.vips.put(item.vipId, addressWords(item.address)!, item.announced, item.weight ?? 0, item.tenantTag);
+        this.vips.put(item.vipId, addressWords(item.address)!, item.weight ?? 0, item.tenantTag);
         this.balancer?.vips.put(addressWords(item.address)!, item.vipId, this.vips.findId(item.vipId));
         if (item.answers !== undefined && item.announced) this.answers.set(item.vipId, item.answers);
         return;

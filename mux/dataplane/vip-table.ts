@@ -10,7 +10,6 @@ export class VipTable {
   readonly capacity: number;
   readonly #slots: RecordTable;
   readonly #byAddress: WordIndex;
-  readonly announced: Uint8Array;
   /** Weight of the VIP's tenant, at least 1. */
   readonly weights: Uint32Array;
   /** Tag that identifies the VIP's tenant; 0: unknown. */
@@ -34,7 +33,6 @@ export class VipTable {
     this.capacity = capacity;
     this.#slots = new RecordTable(capacity);
     this.#byAddress = new WordIndex(capacity);
-    this.announced = new Uint8Array(capacity);
     this.weights = new Uint32Array(capacity);
     this.tenantTags = new Uint32Array(capacity);
     this.packets = new Float64Array(capacity);
@@ -75,7 +73,7 @@ export class VipTable {
   }
 
   /** Stores a VIP. The caller has checked that there is room and that the address is unique. */
-  put(vipId: number, address: Int32Array, announced: boolean, weight: number, tenantTag = 0): void {
+  put(vipId: number, address: Int32Array, weight: number, tenantTag = 0): void {
     const isNew = this.#slots.find(vipId) === NOT_FOUND;
     const slot = this.#slots.upsert(vipId);
     if (isNew) {
@@ -85,7 +83,6 @@ export class VipTable {
       this.bytes[slot] = 0 - (this.#kernel?.vipBytes(slot) ?? 0);
       this.setDropThreshold(slot, 0, true);
     }
-    this.announced[slot] = announced ? 1 : 0;
     this.weights[slot] = Math.max(1, weight);
     this.tenantTags[slot] = tenantTag;
     const [a, b, c, d] = address as unknown as readonly [number, number, number, number];

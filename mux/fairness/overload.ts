@@ -41,8 +41,7 @@ export class OverloadDetector {
     this.capacity = packetsPerSecondMax;
   }
 
-  /** Adds an interval. Returns true if the state has changed. */
-  observe({ packets, lost, intervalMs }: OverloadInput): boolean {
+  observe({ packets, lost, intervalMs }: OverloadInput): void {
     const perSecond = ((packets + lost) * 1_000) / intervalMs;
     const isBad = lost > 0 || (this.#configured > 0 && perSecond > this.#configured);
     const isGood = lost === 0 && (this.capacity === 0 || perSecond < this.capacity * GOOD_SHARE);
@@ -51,9 +50,6 @@ export class OverloadDetector {
     this.#withoutLoss = lost === 0 ? this.#withoutLoss + 1 : 0;
     if (isBad && this.#configured === 0) this.capacity = Math.max(1, (packets * 1_000) / intervalMs);
     const isDoubtful = this.#configured === 0 && this.#withoutLoss >= INTERVALS_WITHOUT_LOSS;
-    const next = this.isOverloaded ? this.#good < INTERVALS_OUT && !isDoubtful : this.#bad >= INTERVALS_IN;
-    const isChange = next !== this.isOverloaded;
-    this.isOverloaded = next;
-    return isChange;
+    this.isOverloaded = this.isOverloaded ? this.#good < INTERVALS_OUT && !isDoubtful : this.#bad >= INTERVALS_IN;
   }
 }

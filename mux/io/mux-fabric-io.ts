@@ -26,10 +26,6 @@ export class MuxFabricIo implements PacketIo {
     return { badFrames: this.#badFrames, lost: this.#socket?.lost() ?? 0 };
   }
 
-  take(): void {
-    // The router of the embedded site sends packets for all announced VIPs.
-  }
-
   async start(receive: (batch: PacketBatch) => void): Promise<void> {
     this.#socket = await this.#datagrams.bind(this.#config.listen);
     const flush = (): void => {

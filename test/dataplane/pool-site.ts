@@ -29,7 +29,7 @@ const PORT = 8_080 as Port;
 const TCP_FLAGS_AT = IPV4_HEADER_BYTES + TCP_FLAGS;
 
 export interface SiteOptions {
-  /** Setting of the MUXes. False also gives hosts no table of the pool, as before the second chance existed. */
+  /** False gives hosts no table of the pool, as before the second chance existed. */
   readonly secondChance: boolean;
 }
 
@@ -95,7 +95,7 @@ export class PoolSite {
       const address = `192.0.2.${mux}` as IpAddress;
       const layout = { trustedFlows: 4_096, untrustedFlows: 4_096, vips: 8, rules: 8, pools: 8, dips: 64 };
       const small = { ...layout, snatRanges: 8, nats: 8, members: 256, fragments: 8, heldFragments: 4 };
-      this.#muxes.set(`mux-${mux}`, createMuxDataplane({ address, secondChance, layout: small }));
+      this.#muxes.set(`mux-${mux}`, createMuxDataplane({ address, layout: small }));
       this.#announce(`mux-${mux}`, true);
     }
     this.#do(() => this.#state.bootstrap());

@@ -85,7 +85,6 @@ static __always_inline struct pick pick_member(const struct flow *flow, bool is_
 
 // Decides about a segment in mid-stream of an unknown connection to a rule's port. It begins no flow.
 static __always_inline struct decision in_mid_stream(const struct flow *flow, bool is_alone) {
-  if (rarely(!shared.second_chance)) return for_pipeline();
   __s32 member = pick_member(flow, true, ABSENT, false).member;
   __s32 dip = usually(member >= 0) ? backend_of(member, IPPROTO_TCP).dip : member;
   if (rarely(has_flag(flow, IS_MOVED)) && dip >= 0) return refuse(flow, RULE_MOVED, MID_STREAM, is_alone);

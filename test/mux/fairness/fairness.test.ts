@@ -91,7 +91,7 @@ describe("a MUX without a configured limit", () => {
   }
   const vipsOf = (count: number): VipTable => {
     const vips = new VipTable(count);
-    for (let id = 1; id <= count; id++) vips.put(id, Int32Array.of(0, 0, 0xffff, id), true, 1);
+    for (let id = 1; id <= count; id++) vips.put(id, Int32Array.of(0, 0, 0xffff, id), 1);
     return vips;
   };
 
@@ -140,7 +140,7 @@ describe("a MUX without a configured limit", () => {
       setDrop: (slot, threshold) => void (drops[slot] = threshold),
     };
     const vips = new VipTable(3, kernel as KernelTables);
-    for (let id = 1; id <= 3; id++) vips.put(id, Int32Array.of(0, 0, 0xffff, id), true, 1);
+    for (let id = 1; id <= 3; id++) vips.put(id, Int32Array.of(0, 0, 0xffff, id), 1);
     const fairness = new Fairness(vips, { packetsPerSecondMax });
     const feed = feeder(fairness, vips);
     for (let interval = 0; interval < 2; interval++) {
