@@ -20,11 +20,7 @@ const MEMBERSHIP = [
 
 export function muxMetrics(mux: Mux): readonly Metric[] {
   const status = oncePerScrape(() => mux.status());
-  const one = (read: (from: MuxStatus) => number): (() => { value: number }[]) => {
-    return () => [{ value: read(status()) }];
-  };
-  const traffic = (pick: (counters: MuxStatus["counters"]) => number): (() => { value: number }[]) =>
-    one(({ counters }) => pick(counters));
+  const one = (read: (from: MuxStatus) => number) => () => [{ value: read(status()) }];
   const perRouter = (pick: (session: RouterSessionStatus) => number | null) => () =>
     status().routers.flatMap((session) => {
       const value = pick(session);
@@ -64,22 +60,22 @@ export function muxMetrics(mux: Mux): readonly Metric[] {
     {
       name: "ananta_mux_received_packets_total",
       help: "Packets received.",
-      read: traffic(({ received }) => received.packets),
+      read: one(({ counters }) => counters.received.packets),
     },
     {
       name: "ananta_mux_received_bytes_total",
       help: "Bytes received.",
-      read: traffic(({ received }) => received.bytes),
+      read: one(({ counters }) => counters.received.bytes),
     },
     {
       name: "ananta_mux_sent_packets_total",
       help: "Encapsulated packets sent.",
-      read: traffic(({ sent }) => sent.packets),
+      read: one(({ counters }) => counters.sent.packets),
     },
     {
       name: "ananta_mux_sent_bytes_total",
       help: "Bytes sent, with outer headers.",
-      read: traffic(({ sent }) => sent.bytes),
+      read: one(({ counters }) => counters.sent.bytes),
     },
     {
       name: "ananta_mux_packet_drop_total",

@@ -13,7 +13,8 @@ export interface CounterSources {
   readonly networks: () => ananta.v1.MuxNetworks.$Properties | null;
 }
 
-type ActiveStream = () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null;
+/** Returns the stream for reports. Null: there is no active stream, or it is blocked. */
+export type ActiveStream = () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null;
 
 export class CountersReporter {
   readonly #sources: CounterSources;
@@ -43,7 +44,7 @@ export class CountersReporter {
   /** Sends the networks if they have changed. */
   declareNetworks(): void {
     const [networks, active] = [this.#sources.networks(), this.#active()];
-    if (networks === null || active === null || active.isBlocked || isEqual(networks, this.#declared)) return;
+    if (networks === null || active === null || isEqual(networks, this.#declared)) return;
     this.#declared = networks;
     active.send({ networks });
   }
@@ -56,7 +57,7 @@ export class CountersReporter {
   #report(): void {
     const { env, counters, announcer } = this.#sources;
     const active = this.#active();
-    if (active === null || active.isBlocked) return;
+    if (active === null) return;
     const certificate = {
       certificateExpiresAtMs: env.certificateExpiresAtMs(),
       certificateLifetimeMs: env.certificateLifetimeMs(),

@@ -1,10 +1,10 @@
 /** Reports the results of this MUX's host probes to the Managers, over the active stream. */
 import { ananta } from "../../proto/gen/wire.js";
 import { AGENT_STATES } from "../../lib/dataplane/host-probe.js";
-import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { HostProbes } from "../hosts/host-probes.js";
 import type { HostVerdict } from "../hosts/probed-host.js";
+import type { ActiveStream } from "./counters-reporter.js";
 
 /** Interval of reports in ms while a host that has answered before is silent or lossy. */
 const BAD_REPORT_MS = 250;
@@ -20,7 +20,7 @@ const VERDICTS: Readonly<Record<HostVerdict, ananta.v1.HostVerdict>> = {
 export class HostsReporter {
   readonly #clock: Clock;
   readonly #probes: Pick<HostProbes, "onChange" | "report">;
-  readonly #active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null;
+  readonly #active: ActiveStream;
   readonly #untilReportMs: () => number;
   #timer: Timer | null = null;
 
@@ -28,7 +28,7 @@ export class HostsReporter {
   constructor(
     clock: Clock,
     probes: Pick<HostProbes, "onChange" | "report">,
-    active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null,
+    active: ActiveStream,
     untilReportMs: () => number,
   ) {
     this.#untilReportMs = untilReportMs;
@@ -61,7 +61,7 @@ export class HostsReporter {
     this.#timer?.cancel();
     this.#timer = this.#clock.setTimer(isAllGood ? this.#untilReportMs() : BAD_REPORT_MS, () => this.#report());
     const stream = this.#active();
-    if (stream === null || stream.isBlocked || hosts.length === 0) return;
+    if (stream === null || hosts.length === 0) return;
     stream.send({
       hosts: {
         hearsOthers,

@@ -55,20 +55,6 @@ const isRepeated = (code: string): boolean => isTransient(code) || code === "STA
  */
 const REFUSED_RETRY_MS = 2_000;
 
-export interface FlowAnswer {
-  readonly inFlowTable: boolean;
-  readonly dip: string;
-  readonly reason: string;
-  /** Packets to the flow's VIP since the start. */
-  readonly vipPackets: number;
-  /** See `MuxFlowAnswer` in `proto/ananta/v1/mux.proto`. */
-  readonly dipId?: number;
-  readonly packets: number;
-  readonly countsAll: boolean;
-  readonly hasReset: boolean;
-  readonly resetMsAgo: number;
-}
-
 export interface ManagerClientOptions extends CounterSources {
   readonly config: MuxConfig;
   /** Timer of the checks of lease and membership. */
@@ -88,7 +74,7 @@ export interface ManagerClientOptions extends CounterSources {
   readonly hosts: ConstructorParameters<typeof HostsReporter>[1];
   /** Reports this MUX's status to its peers. Returns whether it is stale, and whether peers serve the VIPs. */
   readonly reportToPeers: (own: OwnStatus, nowMs: number) => Standing;
-  readonly explain: (flow: ananta.v1.FiveTuple) => FlowAnswer;
+  readonly explain: (flow: ananta.v1.FiveTuple) => ananta.v1.MuxFlowAnswer.$Properties;
   /** Handles a Manager's request about packet captures. */
   readonly capture: (question: ananta.v1.CaptureQuestion) => ananta.v1.CaptureAnswer.$Properties;
   readonly resetFlows: (reset: ananta.v1.FlowReset) => ananta.v1.FlowResetDone.$Properties;
@@ -139,7 +125,10 @@ export class MuxManagerClient {
     this.#log = env.log;
     this.#watched = options.watched;
     this.#lease = new Lease(config.timings.leaseMs);
-    const active = (): Stream | null => this.#follower.streams.active;
+    const active = (): Stream | null => {
+      const stream = this.#follower.streams.active;
+      return stream?.isBlocked === true ? null : stream;
+    };
     const untilReportMs = (): number => untilNext(env.clock, this.#areManagersIdle ? IDLE_REPORT_MS : REPORT_MS);
     this.#overload = new OverloadReporter(env.clock, options.overload, active);
     this.#hosts = new HostsReporter(env.clock, options.hosts, active, untilReportMs);

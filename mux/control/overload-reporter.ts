@@ -2,24 +2,19 @@
  * Reports overload of this MUX to the Managers over the active stream: every `FAIRNESS_INTERVAL_MS` while it lasts, and
  * once when it ends. Without reports the Managers assume that there is no overload.
  */
-import type { ananta } from "../../proto/gen/wire.js";
 import type { Clock } from "../../lib/runtime/env.js";
-import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
 import { TICKER_MS, untilNext } from "../../lib/runtime/periodic.js";
 import { FAIRNESS_INTERVAL_MS, type Load } from "../fairness/fairness.js";
+import type { ActiveStream } from "./counters-reporter.js";
 
 export class OverloadReporter {
   readonly #clock: Clock;
   readonly #report: () => Load;
-  readonly #active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null;
+  readonly #active: ActiveStream;
   #dueMs = 0;
   #reportedOverload = false;
 
-  constructor(
-    clock: Clock,
-    report: () => Load,
-    active: () => ReplicaStream<ananta.v1.MuxToManager.$Properties> | null,
-  ) {
+  constructor(clock: Clock, report: () => Load, active: ActiveStream) {
     this.#clock = clock;
     this.#report = report;
     this.#active = active;
@@ -36,7 +31,7 @@ export class OverloadReporter {
   #send(): void {
     const { isOverloaded, packetsPerSecond, capacity, topTalkers } = this.#report();
     const stream = this.#active();
-    if (stream === null || stream.isBlocked || (!isOverloaded && !this.#reportedOverload)) return;
+    if (stream === null || (!isOverloaded && !this.#reportedOverload)) return;
     this.#reportedOverload = isOverloaded;
     stream.send({
       overload: {

@@ -27,8 +27,8 @@ export class DipLocators {
   readonly bytes: Float64Array;
   /** Incremented with every change. */
   generation = 0;
+  tunnels: Pick<TunnelPlan, "ofHosts" | "ofOthers"> = { ofHosts: new Map(), ofOthers: IP_IN_IP };
   readonly #kernel: KernelTables | null;
-  #tunnels: Pick<TunnelPlan, "ofHosts" | "ofOthers"> = { ofHosts: new Map(), ofOthers: IP_IN_IP };
 
   constructor(capacity: number, kernel: KernelTables | null = null) {
     this.#kernel = kernel;
@@ -86,13 +86,9 @@ export class DipLocators {
     return slot;
   }
 
-  get tunnels(): Pick<TunnelPlan, "ofHosts" | "ofOthers"> {
-    return this.#tunnels;
-  }
-
   /** Sets the formats of the tunnel. Open flows use them from their next packet on. Examines all slots. */
   useTunnels(plan: Pick<TunnelPlan, "ofHosts" | "ofOthers">): void {
-    this.#tunnels = plan;
+    this.tunnels = plan;
     for (let slot = 0; slot < this.end; slot++) {
       if (!this.#slots.isUsed(slot)) continue;
       const formats = this.#formatsOf(this.hostIds[slot]!); // the slot is in use
@@ -103,7 +99,7 @@ export class DipLocators {
   }
 
   #formatsOf(hostId: number): number {
-    return this.#tunnels.ofHosts.get(hostId) ?? this.#tunnels.ofOthers;
+    return this.tunnels.ofHosts.get(hostId) ?? this.tunnels.ofOthers;
   }
 
   remove(dipId: number): void {

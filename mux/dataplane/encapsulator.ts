@@ -4,6 +4,7 @@
  * source. The fabric's MTU and messages of routers on the way to each host set the limit (`lib/dataplane/path-mtu.ts`).
  */
 import { AnswerLimit } from "../../lib/dataplane/answer-limit.js";
+import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
 import { isShortest, PATH_MTU_LEAST, type PathMtus } from "../../lib/dataplane/path-mtu.js";
@@ -67,12 +68,8 @@ export class Encapsulator {
     this.#resets = new AnswerLimit(RESETS_PER_SECOND, options.seed);
   }
 
-  get sentPackets(): number {
-    return this.#sent[0]!;
-  }
-
-  get sentBytes(): number {
-    return this.#sent[1]!;
+  get sent(): TrafficCounter {
+    return { packets: this.#sent[0]!, bytes: this.#sent[1]! };
   }
 
   /** True if the packet's destination is an outer source address of this MUX. */

@@ -4,7 +4,7 @@
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import type { FlowRecord } from "../../lib/dataplane/contract.js";
 import type { DropReason } from "../../lib/dataplane/drop-reasons.js";
-import { DISTRIBUTION_FIVE_TUPLE, distributionPorts, distributionProtocol } from "../../lib/dataplane/flow-hash.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
 import {
   EXACT_RULE,
@@ -49,8 +49,7 @@ export interface ExplainOptions {
 /** Returns the flow's entry in readable form. */
 export function flowRecord(tables: MuxTables, flows: FlowTable, entry: number, nowMs: number): FlowRecord {
   const { source, ports, protocol, vipId } = flows.key(entry);
-  const vipSlot = tables.vips.findId(vipId);
-  const vip = vipSlot === NOT_FOUND ? null : tables.vips.address(vipSlot);
+  const vip = tables.vips.addressOf(vipId);
   const member = flows.member(entry);
   const isStale = flows.generation(entry) !== tables.members.generation(member, protocol);
   return {
@@ -58,7 +57,7 @@ export function flowRecord(tables: MuxTables, flows: FlowTable, entry: number, n
       protocol,
       source: formatWords(...source),
       sourcePort: ports >>> 16,
-      destination: vip === null ? ("0.0.0.0" as IpAddress) : formatWords(vip[0]!, vip[1]!, vip[2]!, vip[3]!),
+      destination: vip ?? ("0.0.0.0" as IpAddress),
       destinationPort: ports & 0xffff,
     },
     vipId: vip === null ? (0 as VipId) : (vipId as VipId),
@@ -167,9 +166,8 @@ export function explainFlow(
   const pool = tables.rules.pool(rule);
   const base = { poolId: pool.poolId, flow };
   if (known !== null) return to(known.dipId, base, `the flow table has it, ${known.state}`);
-  const mode = tables.rules.distribution(rule);
-  const [ports, ofProtocol] = [distributionPorts(portsOf(tuple), mode), distributionProtocol(protocol, mode)];
-  const hash = hasher.header(header, ports, ofProtocol, mode);
+  const ports = portsOf(tuple);
+  const hash = tables.slotHash(header, rule, ports, hasher.header(header, ports, protocol, DISTRIBUTION_FIVE_TUPLE));
   const isDispatched = options.syn === true && tables.rules.dispatches(rule);
   const counts = tables.rules.counts(rule) && !tables.floods.has(vipId);
   const member = isDispatched ? tables.dispatchedMember(rule, hash, counts) : tables.memberByHash(rule, hash);

@@ -203,10 +203,8 @@ export class Fastpath {
     const hasMoved = this.#movedSince(initiatorId, at) || this.#movedSince(responderId, at);
     if (!isStale && !isKept && initiatorId !== 0 && !hasMoved) return;
     flows.setRedirectedAt(entry, 0);
-    const ofDestination = vips.findId(vipId);
-    if (ofDestination === NOT_FOUND) return;
-    const [a = 0, b = 0, c = 0, d = 0] = vips.address(ofDestination);
-    const destination = [a, b, c, d] as const;
+    const destination = vips.wordsOf(vipId);
+    if (destination === null) return;
     const flow = { source, sourcePort: ports >>> 16, destination, destinationPort: ports & 0xffff };
     if (this.#sendMessages(REVOKE, flow, this.#end(initiatorId), this.#end(responderId), now, out)) this.revoked++;
   }

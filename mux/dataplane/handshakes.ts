@@ -50,7 +50,7 @@ export class Handshakes {
 
   /** True if the entry's connection or handshake is not closed, and no newer handshake has its ports. */
   isOpen(entry: number): boolean {
-    return !this.#flows.has(entry, CLOSED | HAS_SUCCESSOR) && this.#isValid(entry);
+    return !this.#flows.has(entry, CLOSED | HAS_SUCCESSOR) && this.isValid(entry);
   }
 
   /** Moves a handshake that its member has not accepted to `member`. False: the flow table has no room for that. */
@@ -68,7 +68,7 @@ export class Handshakes {
   begin(entry: number, header: PacketHeader, member: number, sequence: number, now: number): number {
     const flows = this.#flows;
     const generation = this.#members.generation(member, PROTOCOL_TCP);
-    const isValid = this.#isValid(entry);
+    const isValid = this.isValid(entry);
     flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
       // A SYN neither makes the flow trusted nor extends its lifetime.
@@ -101,7 +101,7 @@ export class Handshakes {
     const flows = this.#flows;
     if ((header.tcpFlags & TCP_RST) === 0 || !flows.has(entry, CLOSED)) return NOT_FOUND;
     const successor = flows.successorOf(entry, header);
-    if (successor === NOT_FOUND || !this.#isValid(successor)) return NOT_FOUND;
+    if (successor === NOT_FOUND || !this.isValid(successor)) return NOT_FOUND;
     return this.#follows(entry, flows.isn(successor), sequence) ? NOT_FOUND : flows.member(successor);
   }
 
@@ -139,10 +139,12 @@ export class Handshakes {
 
   /** True for a retransmitted SYN. Never after a close: some small TCP stacks use one ISN for every connection. */
   #isCopy(entry: number, sequence: number): boolean {
-    return this.#flows.isn(entry) === sequence && !this.#flows.has(entry, CLOSED) && this.#isValid(entry);
+    return this.#flows.isn(entry) === sequence && !this.#flows.has(entry, CLOSED) && this.isValid(entry);
   }
 
-  #isValid(entry: number): boolean {
-    return this.#members.isValid(this.#flows.member(entry), this.#flows.generation(entry), PROTOCOL_TCP);
+  /** True if the entry, of any protocol, still leads to its member. */
+  isValid(entry: number): boolean {
+    const flows = this.#flows;
+    return this.#members.isValid(flows.member(entry), flows.generation(entry), flows.protocol(entry));
   }
 }

@@ -172,13 +172,8 @@ export class KernelBalancer {
   // ---- pools ----
 
   /** Stores the Maglev table of a new or changed pool. If no member gets new flows, stores `Pool.resting` instead. */
-  putPool({
-    poolId,
-    slots,
-    members,
-    resting,
-    item,
-  }: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
+  putPool(pool: Pick<Pool, "poolId" | "slots" | "members" | "resting" | "item">): void {
+    const { poolId, slots, members, resting, item } = pool;
     // With an empty table the kernel would drop new flows. Without one it passes them to the pipeline to reject.
     if (slots.length === 0 && item?.rejects === true) {
       this.#removeTable(poolId);

@@ -33,7 +33,7 @@ import {
   type ExplainOptions,
   type MuxExplanation,
 } from "./explain.js";
-import { addressWords, formatWords } from "../../lib/packet/address-words.js";
+import { addressWords } from "../../lib/packet/address-words.js";
 import { Fairness, type Load } from "../fairness/fairness.js";
 import { HeavyHitters } from "../fairness/heavy-hitters.js";
 import type { PeerChannel } from "../peers/peer-channel.js";
@@ -205,12 +205,6 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     });
   };
 
-  const addressOf = (vipId: number): IpAddress | null => {
-    const slot = tables.vips.findId(vipId);
-    const words = slot === NOT_FOUND ? null : tables.vips.address(slot);
-    return words === null ? null : formatWords(words[0]!, words[1]!, words[2]!, words[3]!);
-  };
-
   const flows: Flows = {
     lookUp: (tuple, nowMs, answer) => {
       readNewFlows();
@@ -316,7 +310,7 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     tick: (nowMs, out, earlyMs?: number) => {
       readNewFlows();
       kernel?.tick(nowMs | 0);
-      kernel?.setRelayCredit(pipeline.relayCredit(nowMs));
+      kernel?.setRelayCredit(pipeline.relay.credit(nowMs | 0));
       takeSamples();
       watched?.tick();
       pipeline.tick(nowMs, out, earlyMs);
@@ -340,17 +334,17 @@ export function createMuxDataplane(options: MuxDataplaneOptions): MuxDataplane {
     peers: pipeline.peers,
     redispatched: () => pipeline.returned.redispatched + (kernel?.redispatched ?? 0),
     floods: () => ({
-      vips: tables.floods.vipIds.flatMap((id) => addressOf(id) ?? []),
+      vips: tables.floods.vipIds.flatMap((id) => tables.vips.addressOf(id) ?? []),
       packets: kernel?.floodedPackets ?? 0,
     }),
     hasStickyClients: (nowMs, joinedIndex) => tables.sticky.isFilled(nowMs, joinedIndex),
     refusesStickyClients: () => tables.sticky.isFull,
-    relayed: () => pipeline.relayed,
+    relayed: () => pipeline.relay.counts,
     overload: () => fairness.report,
     fastpath: () => ({ redirected: pipeline.fastpath.redirected, revoked: pipeline.fastpath.revoked }),
     busiestClients: (limit, samplesMin) =>
       (hitters.total < samplesMin ? [] : hitters.top(limit)).map(({ vipId, client, count }) => ({
-        vip: addressOf(vipId),
+        vip: tables.vips.addressOf(vipId),
         client,
         share: count / hitters.total,
       })),

@@ -122,10 +122,7 @@ export class NewFlows {
   /** Returns the member slot of the record's flow. `NOT_FOUND`: inbound NAT to an unknown DIP, or no free slot. */
   #memberOf(words: Int32Array, at: number): number {
     const member = words[at + NEW_FLOW.binding + BINDING.member]!;
-    if (member !== PINNED) return member;
-    const dipId = words[at + NEW_FLOW.binding + BINDING.generation]!;
-    const dipSlot = this.#tables.dips.find(dipId);
-    return dipSlot === NOT_FOUND ? NOT_FOUND : this.#tables.members.pin(dipId, dipSlot);
+    return member === PINNED ? this.#tables.pinnedMember(words[at + NEW_FLOW.binding + BINDING.generation]!) : member;
   }
 
   /** Returns a new entry for the record. `header` has the client's address. `NOT_FOUND`: there is no room. */

@@ -10,20 +10,16 @@ export class PeerTable {
   count = 0;
   /** Incremented with every change. */
   generation = 0;
-  readonly #byId = new Map<number, Int32Array>();
   readonly #items = new Map<number, MuxPeerItem>();
-  #order: readonly number[] = [];
+  #sorted: readonly MuxPeerItem[] = [];
 
   put(item: MuxPeerItem): void {
-    const words = addressWords(item.address);
-    if (words === null) return;
-    this.#byId.set(item.muxId, words);
+    if (addressWords(item.address) === null) return;
     this.#items.set(item.muxId, item);
     this.#sort();
   }
 
   remove(item: MuxPeerItem): void {
-    this.#byId.delete(item.muxId);
     this.#items.delete(item.muxId);
     this.#sort();
   }
@@ -46,31 +42,23 @@ export class PeerTable {
 
   /** Returns the MUX with this IPv4 address, or null if it is not in the pool. */
   self(address: number): MuxPeerItem | null {
-    const index = this.findIpv4(address);
-    return index < 0 ? null : (this.#items.get(this.#order[index]!) ?? null); // one id per index
+    return this.#sorted[this.findIpv4(address)] ?? null;
   }
 
   /** Returns the id of the MUX at an index below `count`. */
   muxIdAt(index: number): number {
-    return this.#order[index]!;
+    return this.#sorted[index]!.muxId;
   }
 
   members(): readonly MuxPeerItem[] {
     return [...this.#items.values()];
   }
 
-  /** Returns the IPv4 address as a signed number. */
-  addressOf({ muxId }: MuxPeerItem): number {
-    return this.#byId.get(muxId)?.[3] ?? 0;
-  }
-
   #sort(): void {
     this.generation++;
-    const sorted = [...this.#byId].sort(([a], [b]) => a - b);
-    this.count = sorted.length;
-    this.#order = sorted.map(([muxId]) => muxId);
-    this.words = new Int32Array(sorted.length * 4);
-    sorted.forEach(([, words], index) => this.words.set(words, index * 4));
+    this.#sorted = [...this.#items.values()].sort((a, b) => a.muxId - b.muxId);
+    this.count = this.#sorted.length;
+    this.words = Int32Array.from(this.#sorted.flatMap(({ address }) => [...addressWords(address)!])); // see `put`
   }
 }
 
@@ -83,5 +71,5 @@ export const poolOf = (
   generation: () => tables.peers.generation,
   members: () => tables.peers.members(),
   self: () => tables.peers.self(address),
-  addressOf: (item) => tables.peers.addressOf(item),
+  addressOf: (item) => addressWords(item.address)?.[3] ?? 0,
 });

@@ -59,7 +59,7 @@ export class PinnedFlows {
     if (entry === NOT_FOUND) return NOT_FOUND;
     if (protocol === PROTOCOL_TCP && this.#handshakes.concerns(entry, tcpFlags))
       this.#handshakes.follow(entry, header, sequence, now);
-    if (!this.#isValid(entry)) return NOT_FOUND;
+    if (!this.#handshakes.isValid(entry)) return NOT_FOUND;
     this.#flows.confirm(entry, now);
     this.#fastpath.exempt(entry);
     return entry;
@@ -79,18 +79,8 @@ export class PinnedFlows {
     now: number,
   ): number {
     const entry = this.find(hash, header, vipId, ports, sequence, now);
-    return entry === NOT_FOUND ? this.#pin(hash, header, vipId, ports, this.#withoutPool(dipId), sequence, now) : entry;
-  }
-
-  /** Returns a member for the DIP that belongs to no pool, or `NOT_FOUND`. */
-  #withoutPool(dipId: number): number {
-    const dipSlot = this.#tables.dips.find(dipId);
-    return dipSlot === NOT_FOUND ? NOT_FOUND : this.#tables.members.pin(dipId, dipSlot);
-  }
-
-  #isValid(entry: number): boolean {
-    const flows = this.#flows;
-    return this.#tables.members.isValid(flows.member(entry), flows.generation(entry), flows.protocol(entry));
+    if (entry !== NOT_FOUND) return entry;
+    return this.#pin(hash, header, vipId, ports, this.#tables.pinnedMember(dipId), sequence, now);
   }
 
   /** Gives an entry to a packet that begins a connection, or whose flow has no valid one. */
@@ -176,7 +166,7 @@ export class PinnedFlows {
     const entry = this.#flows.find(hash, header, vips.vipId(vipSlot), ports, protocol);
     if (entry === NOT_FOUND) return { vipSlot, ports, hash, entry, storedMember: NOT_FOUND };
     const storedMember = this.#flows.member(entry);
-    return { vipSlot, ports, hash, entry: this.#isValid(entry) ? entry : NOT_FOUND, storedMember };
+    return { vipSlot, ports, hash, entry: this.#handshakes.isValid(entry) ? entry : NOT_FOUND, storedMember };
   }
 
   /** Adds an entry for a pinned flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
@@ -194,7 +184,7 @@ export class PinnedFlows {
     }
     const entry =
       known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== storedMember && this.#isHearsay(known))
-        ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? this.#withoutPool(dipId) : ofPool, 0, now)
+        ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? members.pin(dipId, dipSlot) : ofPool, 0, now)
         : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted
     return true;

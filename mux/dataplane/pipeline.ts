@@ -77,9 +77,9 @@ export class MuxPipeline {
   readonly paths: PathMtus;
   readonly peers: PeerChannel;
   readonly returned: ReturnedSyns;
+  readonly relay: Relay;
   readonly #messages: HostMessages;
   readonly #sticky: StickyAnswers;
-  readonly #relay: Relay;
   readonly #answers: OwnAnswers;
   readonly #tables: MuxTables;
   readonly #flows: FlowTable;
@@ -110,12 +110,12 @@ export class MuxPipeline {
     this.fastpath = new Fastpath(tables, flows, this.#encapsulator);
     this.handshakes = new Handshakes(flows, tables.members, this.#kernel);
     const pinned = new PinnedFlows(tables, flows, this.handshakes, this.fastpath);
-    const send = this.#encapsulateWithTag.bind(this);
+    const send = this.#encapsulate.bind(this);
     this.returned = new ReturnedSyns({ tables, flows, handshakes: this.handshakes, header: this.#header, send });
     const sticky = (this.#sticky = new StickyAnswers(tables, this.fastpath));
     this.#messages = new HostMessages({ tables, fastpath: this.fastpath, pinned, returned: this.returned, sticky });
     this.peers = new PeerChannel(poolOf(tables, this.#encapsulator.address), options.address);
-    this.#relay = new Relay(tables, this.#encapsulator, this.peers);
+    this.relay = new Relay(tables, this.#encapsulator, this.peers);
     this.#answers = new OwnAnswers(tables, this.#encapsulator, options.seed);
     this.#selector = new DipSelector({
       tables,
@@ -136,23 +136,13 @@ export class MuxPipeline {
   }
 
   get sent(): TrafficCounter {
-    return { packets: this.#encapsulator.sentPackets, bytes: this.#encapsulator.sentBytes };
-  }
-
-  /** Number of packets relayed to peers and by peers, since the start. */
-  get relayed(): { readonly out: number; readonly in: number } {
-    return this.#relay.counts;
-  }
-
-  /** Returns how many more packets to closed ports the rate limit allows to be relayed or refused now. */
-  relayCredit(nowMs: number): number {
-    return this.#relay.credit(nowMs | 0);
+    return this.#encapsulator.sent;
   }
 
   process(batch: PacketBatch, nowMs: number, out: PacketBatch): void {
     const now = nowMs | 0; // modulo 2^32; ages are differences
     const counts = this.#counts;
-    this.#relay.startBatch(nowMs);
+    this.relay.startBatch(nowMs);
     this.#flows.makeRoom();
     const count = batch.count;
     this.#kernel?.setNow(now);
@@ -223,7 +213,7 @@ export class MuxPipeline {
     if (target < 0) return ~target;
     this.#samples.sample(header, vipId);
     const { tunnelHash, tag, countedEntry } = this.#selector;
-    const drop = this.#encapsulateWithTag(batch, target, tunnelHash, tag, now, out);
+    const drop = this.#encapsulate(batch, target, tunnelHash, tag, now, out);
     if (countedEntry !== NOT_FOUND && drop === NO_FAULT) this.#flows.count(countedEntry);
     if (this.#kernel !== null && drop === NO_FAULT && !isRelayed) this.#handOver(now);
     return drop;
@@ -240,8 +230,8 @@ export class MuxPipeline {
   ): number {
     const header = this.#header;
     const refuses = this.#answers.refuses(header, vipId);
-    if (!isRelayed && this.#relay.takeCredit(now) && !(refuses && this.peers.holdsLease)) {
-      const drop = this.#relay.withoutOwner(batch, header, hash, now, out); // (P1)
+    if (!isRelayed && this.relay.takeCredit(now) && !(refuses && this.peers.holdsLease)) {
+      const drop = this.relay.withoutOwner(batch, header, hash, now, out); // (P1)
       if (drop !== DROP.no_rule) return drop;
     }
     if (refuses) this.#answers.refuse(batch, header, vipId, now, out);
@@ -256,27 +246,16 @@ export class MuxPipeline {
     if (protocol !== PROTOCOL_TCP || this.fastpath.isExempt(entry, rule)) this.#flows.handOver(entry, now);
   }
 
-  #encapsulateWithTag(
-    batch: PacketBatch,
-    dipSlot: number,
-    hash: number,
-    tag: number,
-    now: number,
-    out: PacketBatch,
-  ): number {
+  /** `tag`: backend tag for the outer header, or `NO_TAG`. */
+  #encapsulate(batch: PacketBatch, dipSlot: number, hash: number, tag: number, now: number, out: PacketBatch): number {
     const index = out.count;
-    const drop = this.#encapsulate(batch, dipSlot, hash, now, out);
-    if (drop === NO_FAULT && tag !== NO_TAG) writeBackendTag(out.view, out.offsets[index]!, tag);
-    return drop;
-  }
-
-  #encapsulate(batch: PacketBatch, dipSlot: number, hash: number, now: number, out: PacketBatch): number {
     const dips = this.#tables.dips;
     const header = this.#header;
     const isIpv6 = dips.isIpv6[dipSlot] === 1;
     const formats = dips.formats[dipSlot]!;
     const drop = this.#encapsulator.send(batch, header, dips.locators, dipSlot * 4, isIpv6, formats, hash, now, out);
     if (drop !== NO_FAULT) return drop;
+    if (tag !== NO_TAG) writeBackendTag(out.view, out.offsets[index]!, tag);
     dips.packets[dipSlot]!++;
     dips.bytes[dipSlot]! += header.totalBytes;
     return NO_FAULT;
@@ -291,7 +270,7 @@ export class MuxPipeline {
     const hash = this.#selector.icmpHash;
     if (target === NOT_FOUND) {
       if (isRelayed) return DROP.icmp_unmatched; // (P1)
-      return this.#relay.takeCredit(now) ? this.#relay.withoutOwner(batch, this.#header, hash, now, out) : DROP.no_rule;
+      return this.relay.takeCredit(now) ? this.relay.withoutOwner(batch, this.#header, hash, now, out) : DROP.no_rule;
     }
     return target < 0 ? ~target : this.#deliver(batch, vipId, target, hash, now, out);
   }
@@ -299,7 +278,7 @@ export class MuxPipeline {
   /** `target`: a DIP slot, or `OWN_ECHO`. */
   #deliver(batch: PacketBatch, vipId: number, target: number, hash: number, now: number, out: PacketBatch): number {
     if (target === OWN_ECHO) return this.#answers.echo(batch, this.#header, vipId, now, out);
-    return this.#encapsulate(batch, target, hash, now, out);
+    return this.#encapsulate(batch, target, hash, NO_TAG, now, out);
   }
 
   /** Handles a fragment. One MUX of the pool, chosen by hash, collects all fragments between two addresses. */
@@ -310,8 +289,8 @@ export class MuxPipeline {
     const isFirst = (header.fragment & FRAGMENT_OFFSET_MASK) === 0;
     // Parse before relaying: whether the relay may answer "too big" depends on the type of an ICMP message.
     const fault = isFirst ? parseFirstFragment(batch.view, header) : NO_FAULT;
-    const collector = isRelayed ? -1 : this.#relay.fragmentCollector(header); // (P1)
-    if (collector >= 0) return this.#relay.send(batch, header, collector, 0, now, out);
+    const collector = isRelayed ? -1 : this.relay.fragmentCollector(header); // (P1)
+    if (collector >= 0) return this.relay.send(batch, header, collector, 0, now, out);
     const hash = hasher!.header(header, header.fragmentId, protocol, FRAGMENT_HASH);
     const { fragmentId, source3 } = header;
     if (!isFirst) {
@@ -331,7 +310,7 @@ export class MuxPipeline {
     const { tunnelHash, tag } = this.#selector;
     const drop = isIcmp(header)
       ? this.#deliver(batch, vipId, target, flowHash, now, out)
-      : this.#encapsulateWithTag(batch, target, tunnelHash, protocol === PROTOCOL_UDP ? tag : NO_TAG, now, out);
+      : this.#encapsulate(batch, target, tunnelHash, protocol === PROTOCOL_UDP ? tag : NO_TAG, now, out);
     this.#releaseHeld(hash, vipId, fragmentId, source3, target, now, out);
     return drop;
   }
@@ -372,19 +351,19 @@ export class MuxPipeline {
       const drop = this.#messages.receive(batch, now, out);
       return this.#messages.wasRoutine ? this.#uncount() : drop;
     }
-    if (family !== 0 && !this.#relay.isFromPeer(header)) return DROP.unknown_peer;
+    if (family !== 0 && !this.relay.isFromPeer(header)) return DROP.unknown_peer;
     if (header.family === 6) return DROP.no_vip; // MUXes use IPv4 among themselves
     const isMessage = header.protocol === PROTOCOL_UDP && parseUdp(batch.view, header) === NO_FAULT;
     if (family === 0 && !(isMessage && header.destinationPort === PEER_PORT)) return DROP.no_vip;
-    if (!this.#relay.isFromPeer(header)) return DROP.unknown_peer;
+    if (!this.relay.isFromPeer(header)) return DROP.unknown_peer;
     if (family === 0) return this.#peerMessage(batch);
-    this.#relay.countReceived();
+    this.relay.countReceived();
     return this.#forward(batch, innerOffset(header), innerLength(header), true, now, out);
   }
 
   /** Handles a message of a peer. The channel counts valid ones. */
   #peerMessage(batch: PacketBatch): number {
-    const drop = this.#relay.receiveMessage(batch, this.#header);
+    const drop = this.relay.receiveMessage(batch, this.#header);
     return drop === NO_FAULT ? this.#uncount() : drop;
   }
 

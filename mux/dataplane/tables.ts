@@ -111,12 +111,8 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
   slotHash(header: PacketHeader, rule: number, ports: number, hash: number): number {
     const mode = this.rules.distribution(rule);
     if (mode === DISTRIBUTION_FIVE_TUPLE) return hash;
-    return this.hasher!.header(
-      header,
-      distributionPorts(ports, mode),
-      distributionProtocol(header.protocol, mode),
-      mode,
-    );
+    const protocol = distributionProtocol(header.protocol, mode);
+    return this.hasher!.header(header, distributionPorts(ports, mode), protocol, mode);
   }
 
   /** Returns the client's member from the stick table. `NOT_FOUND`: it has none, or the rule is not sticky. */
@@ -136,6 +132,12 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     const ruleBit = this.rules.ruleBits[rule]!; // a rule in use
     const stays = sticky !== NOT_FOUND && !this.loads.isAvoided(sticky, ruleBit);
     return stays ? sticky : this.loads.choose(this.rules.pool(rule), slotHash, ruleBit, counts);
+  }
+
+  /** Returns a member for the DIP that belongs to no pool. `NOT_FOUND`: the DIP is unknown, or no slot is free. */
+  pinnedMember(dipId: number): number {
+    const dipSlot = this.dips.find(dipId);
+    return dipSlot === NOT_FOUND ? NOT_FOUND : this.members.pin(dipId, dipSlot);
   }
 
   apply(delta: TableDelta<MuxItem, MuxChange>, index: LogIndex): ApplyResult {

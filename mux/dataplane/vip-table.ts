@@ -1,9 +1,10 @@
 /** VIPs by address, with their traffic and their drop thresholds for fair shares. */
-import type { VipId } from "../../lib/core/brands.js";
+import type { IpAddress, VipId } from "../../lib/core/brands.js";
 import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND, WordIndex } from "../../lib/dataplane/word-index.js";
+import { formatWords } from "../../lib/packet/address-words.js";
 import type { KernelTables } from "./kernel-tables.js";
 
 export class VipTable {
@@ -67,9 +68,16 @@ export class VipTable {
     return this.#slots.find(vipId);
   }
 
-  /** Returns the four words of the address. */
-  address(slot: number): Int32Array {
-    return this.#byAddress.keys.subarray(slot * 4, slot * 4 + 4);
+  /** Returns the address of the VIP with this id; null: there is no such VIP. */
+  wordsOf(vipId: number): readonly [number, number, number, number] | null {
+    const slot = this.findId(vipId);
+    const word = (at: number): number => this.#byAddress.keys[slot * 4 + at]!;
+    return slot === NOT_FOUND ? null : [word(0), word(1), word(2), word(3)];
+  }
+
+  addressOf(vipId: number): IpAddress | null {
+    const words = this.wordsOf(vipId);
+    return words && formatWords(...words);
   }
 
   /** Stores a VIP. The caller has checked that there is room and that the address is unique. */

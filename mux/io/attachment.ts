@@ -28,7 +28,6 @@ export class Attachment {
   readonly #programs: Attached[] = [];
   #xdp: BpfLink | null = null;
   #failure: string | null = null;
-  readonly #undo: (() => void)[] = [];
 
   /** Throws FAILED_PRECONDITION, with a remedy, or a `SystemError`. */
   constructor(options: AttachmentOptions) {
@@ -36,11 +35,7 @@ export class Attachment {
     this.link = link.index;
     this.plan = plan;
     try {
-      for (const side of ["ingress", "egress"] as const) {
-        const attached = attachTc(program, side, link, hooks);
-        this.#programs.push(attached);
-        this.#undo.push(attached.detach);
-      }
+      for (const side of ["ingress", "egress"] as const) this.#programs.push(attachTc(program, side, link, hooks));
       this.mode = this.#attachXdp(options);
     } catch (caught) {
       this.close();
@@ -73,16 +68,16 @@ export class Attachment {
   }
 
   close(): void {
-    for (const undo of this.#undo.splice(0).reverse()) undo();
+    this.#xdp?.detach();
+    this.#xdp = null;
+    for (const { detach } of this.#programs.splice(0).reverse()) detach();
   }
 
   #attachXdp({ link, plan, hook, program }: AttachmentOptions): IoPlan["mode"] {
     if (plan.mode === "tc") return "tc";
     for (const mode of hook === "xdp" ? ([plan.mode, "generic"] as const) : [plan.mode]) {
       this.#xdp = attachXdpProgram(program.object, link.name, mode);
-      if (this.#xdp === null) continue;
-      this.#undo.push(this.#xdp.detach);
-      return mode;
+      if (this.#xdp !== null) return mode;
     }
     return "tc";
   }

@@ -5,6 +5,7 @@ import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { type HopTable, HOP_KIND } from "../kernel/hop-table.js";
 import { Exits } from "../kernel/ports/exits.js";
 import { addressWords, formatWords } from "../../lib/packet/address-words.js";
+import { MAPPED_WORD } from "../../lib/packet/header.js";
 import {
   IPV4_DESTINATION,
   IPV4_HEADER_BYTES,
@@ -17,9 +18,6 @@ import { UDP_DESTINATION_PORT } from "../../lib/packet/udp.js";
 import { NO_ROUTE } from "../dataplane/kernel-tables.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 import type { Routes } from "./routes.js";
-
-/** Third 32-bit word of an IPv4-mapped IPv6 address (::ffff:a.b.c.d). */
-const MAPPED = 0xffff;
 
 export interface PacketSenderOptions {
   readonly routes: Routes;
@@ -78,7 +76,7 @@ export class NextHopSender {
     const isIpv6 = view.getUint8(offset) >>> 4 === 6;
     const a = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION) : 0;
     const b = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION + 4) : 0;
-    const c = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION + 8) : MAPPED;
+    const c = isIpv6 ? view.getInt32(offset + IPV6_DESTINATION + 8) : MAPPED_WORD;
     const d = view.getInt32(offset + (isIpv6 ? IPV6_DESTINATION + 12 : IPV4_DESTINATION));
     if (!isIpv6 && isToItself(view, offset)) return routes.toVips(false);
     const route = routes.find(a, b, c, d);
@@ -99,13 +97,13 @@ export class NextHopSender {
     if (this.#isOwn(view, offset, isIpv6)) return null;
     const source = isIpv6
       ? formatWords(view.getInt32(at), view.getInt32(at + 4), view.getInt32(at + 8), view.getInt32(at + 12))
-      : formatWords(0, 0, MAPPED, view.getInt32(offset + IPV4_SOURCE));
+      : formatWords(0, 0, MAPPED_WORD, view.getInt32(offset + IPV4_SOURCE));
     return this.vipsElsewhere.has(source) ? source : null;
   }
 
   #isOwn(view: DataView, offset: number, isIpv6: boolean): boolean {
     for (const own of this.#own) {
-      if (!isIpv6 && own[2] === MAPPED && own[3] === view.getInt32(offset + IPV4_SOURCE)) return true;
+      if (!isIpv6 && own[2] === MAPPED_WORD && own[3] === view.getInt32(offset + IPV4_SOURCE)) return true;
       let word = 0;
       while (isIpv6 && word < 4 && own[word] === view.getInt32(offset + IPV6_SOURCE + word * 4)) word++;
       if (word === 4) return true;

@@ -4,6 +4,7 @@
  * routes with it.
  */
 import type { IpAddress } from "../../lib/core/brands.js";
+import { isEqual } from "../../lib/core/equal.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
 
@@ -77,7 +78,7 @@ export class KernelAnnouncer implements RouteAnnouncer {
   announce(vips: readonly IpAddress[]): void {
     const { selfTest, willAnnounce } = this.#options;
     const wanted = vips.length === 0 || selfTest() ? vips : [];
-    if (wanted.length === this.#wanted.length && wanted.every((vip, index) => vip === this.#wanted[index])) return;
+    if (isEqual(wanted, this.#wanted)) return;
     this.#wanted = [...wanted];
     willAnnounce(wanted);
     this.#follow();

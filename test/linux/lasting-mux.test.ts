@@ -172,7 +172,7 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
   });
 
   // The announcer may be a stray device, or a MUX that has died since.
-  it("answers again while it hangs, when a question is repeated that the VIP's last announcer leaves open", async () => {
+  it("answers again while it hangs, when a question is repeated after another's announcement", async () => {
     await start();
     hang();
     const questions = VIPS.map(questionFor);
