@@ -4,39 +4,32 @@ import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, symlinkSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
+import { gzipSync } from "node:zlib";
 import { SetupError } from "../setup.mjs";
 import { pagePath } from "./manual.mjs";
 import { glibcOf } from "./runtime.mjs";
-import { filesUnder, manifest, serverScript, write } from "./tree.mjs";
+import { filesUnder, manifest, packagingText, serverScript, write } from "./tree.mjs";
 
 /** Debian's names of the processors that Node.js names otherwise. */
 export const debianName = (arch) => ({ x64: "amd64", ppc64: "ppc64el" })[arch] ?? arch;
 /** Place of the tree on a Debian server. */
 const HOME = "usr/lib/ananta/package";
+const DOCS = "usr/share/doc/ananta";
+/** Debian requires an address. The project has none, and the domain .invalid says so (RFC 2606). */
+const MAINTAINER = "The Ananta authors <maintainers@ananta.invalid>";
 
 /** Links of the Debian package, with their targets. */
 const LINKS = {
   ...Object.fromEntries(
     Object.keys(manifest.bin).map((name) => [`usr/bin/${name}`, `usr/lib/ananta/current/bin/${name}`]),
   ),
-  ...Object.fromEntries(
-    Object.keys(manifest.bin).map((name) => [`usr/share/${pagePath(name)}`, `${HOME}/${pagePath(name)}`]),
-  ),
   "usr/share/bash-completion/completions/ananta": `${HOME}/completion/bash`,
   "usr/share/zsh/vendor-completions/_ananta": `${HOME}/completion/zsh`,
   "usr/share/fish/vendor_completions.d/ananta.fish": `${HOME}/completion/fish`,
   ...Object.fromEntries(
-    ["README.md", "CHANGELOG.md", "docs", "examples"].map((name) => [
-      `usr/share/doc/ananta/${name}`,
-      `${HOME}/${name}`,
-    ]),
+    ["README.md", "CHANGELOG.md", "docs", "examples"].map((name) => [`${DOCS}/${name}`, `${HOME}/${name}`]),
   ),
 };
-
-const COPYRIGHT = `Ananta is under the Apache License 2.0: /${HOME}/LICENSE
-Its BPF programs are under the MIT licence or the GPL 2.0: /${HOME}/LICENSE-MIT
-The software that comes with it: /${HOME}/LICENSE-THIRD-PARTY
-`;
 
 export function run(program, args) {
   try {
@@ -60,7 +53,7 @@ function control(version, arch, files) {
   return `Package: ananta
 Version: ${version}
 Architecture: ${debianName(arch)}
-Maintainer: The Ananta authors
+Maintainer: ${MAINTAINER}
 Installed-Size: ${files.reduce((sum, file) => sum + Math.ceil(statSync(file).size / 1_024), 0)}
 Depends: libc6 (>= ${glibcOf(native)}), libstdc++6, libgcc-s1, iproute2, libbpf1 | libbpf0
 Recommends: nftables
@@ -72,6 +65,28 @@ Description: layer-4 load balancer and source NAT
 `;
 }
 
+/** Debian's changelog has one entry, for this package. Like dpkg-deb, it takes its time from SOURCE_DATE_EPOCH. */
+function debianChangelog(version) {
+  const date = new Date(Number(process.env.SOURCE_DATE_EPOCH) * 1_000 || Date.now());
+  return `ananta (${version}) unstable; urgency=medium
+
+  * Package of Ananta ${manifest.version}. Its changes are in changelog.gz.
+
+ -- ${MAINTAINER}  ${date.toUTCString().replace("GMT", "+0000")}
+`;
+}
+
+/** Writes the files that Debian's policy wants outside the tree, under its names and with its compression. */
+function writeDebianFiles(top, tree, version) {
+  const read = (path) => readFileSync(join(tree, path), "utf8");
+  const compress = (path, text) => write(join(top, `${path}.gz`), gzipSync(text, { level: 9 }));
+  for (const page of Object.keys(manifest.bin).map(pagePath)) compress(`usr/share/${page}`, read(page));
+  compress(`${DOCS}/changelog`, read("CHANGELOG.md"));
+  compress(`${DOCS}/changelog.Debian`, debianChangelog(version));
+  write(join(top, DOCS, "copyright"), `${packagingText("debian/copyright")}\n${read("LICENSE-MIT")}`);
+  write(join(top, "usr/share/lintian/overrides/ananta"), packagingText("debian/lintian-overrides"));
+}
+
 function deb({ tree, work, version, arch, isFast }) {
   const top = join(work, "deb");
   const file = join(work, `ananta_${version}_${debianName(arch)}.deb`);
@@ -79,7 +94,7 @@ function deb({ tree, work, version, arch, isFast }) {
     mkdirSync(dirname(join(top, link)), { recursive: true });
     symlinkSync(relative(dirname(link), target), join(top, link));
   }
-  write(join(top, "usr/share/doc/ananta/copyright"), COPYRIGHT);
+  writeDebianFiles(top, tree, version);
   withTreeAt(join(top, HOME), tree, () => {
     const files = filesUnder(top, { withPackages: true });
     const sum = (path) => `${createHash("md5").update(readFileSync(path)).digest("hex")}  ${relative(top, path)}\n`;

@@ -21,6 +21,9 @@ refuse() {
   exit "$1"
 }
 
+# The archive may have been unpacked with another umask.
+copy_files() { cp -RP --preserve=mode,timestamps "$1/." "$2" && chmod -R u=rwX,go=rX "$2"; }
+
 add_links() {
   echo "$LINKS" | while read -r link target; do
     mkdir -p "/usr/local/${link%/*}"
@@ -46,7 +49,7 @@ umask 022
 
 case "$*" in
   "")
-    activate "$SOURCE"
+    activate "$SOURCE" copy_files
     add_links
     restart_processes
     remove_unused_copies

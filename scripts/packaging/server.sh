@@ -44,17 +44,16 @@ should_run() {
 
 has_unit() { has_systemd && [ -e "/etc/systemd/system/$1" ]; }
 
-# activate FOLDER [OPTION OF cp]: makes a copy of FOLDER the current one, in one step.
+# activate FOLDER COMMAND: makes a copy of FOLDER the current one, in one step. `COMMAND FOLDER COPY` fills the copy.
 activate() {
   mkdir -p "$ROOT"
   # Failed upgrades leave copies. FOLDER is one of them if its install.sh is run to go back.
   case "$1" in "$(readlink -m "$ROOT")"/copy.*) ;; *) remove_unused_copies ;; esac
   copy=$(mktemp -d "$ROOT/copy.XXXXXX")
-  if ! cp -RP --preserve=mode,timestamps ${2:+"$2"} "$1/." "$copy"; then
+  if ! "$2" "$1" "$copy"; then
     rm -rf "$copy" # it may have filled the disk
     return 1
   fi
-  chmod -R u=rwX,go=rX "$copy" # the archive may have been unpacked with another umask
   if ! "$copy/bin/ananta" --version >/dev/null; then
     rm -rf "$copy"
     echo "ananta: this package does not run on this server; the processes were not touched" >&2

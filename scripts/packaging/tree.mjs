@@ -14,7 +14,12 @@ export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf
 /** Files that only compilers and debuggers read. */
 const FOR_DEVELOPERS = /\.([cm]?ts|map|tsbuildinfo|c|cc|h|hh|S|asm|inc)$|^dist\/((test|bench|lab)\/|\.)/;
 /** Files of dependencies that no process reads. Their licences stay. */
-const UNUSED = /(^|\/)(tests?|docs?|examples?|benchmarks?|\.[^/]+)\/|(^|\/)(readme|changelog)[^/]*\.md$/i;
+const UNUSED = [
+  /(^|\/)(tests?|docs?|examples?|benchmarks?)\//i,
+  /(^|\/)(readme|changelog)[^/]*\.md$|\.html$/i,
+  /(^|\/)\./, // settings of their authors' tools
+  /\.sh$|(^|\/)(build_detect_platform|cnoke\.cjs)$/, // build scripts
+];
 
 const isForOtherSystem = (path, arch) =>
   path.endsWith(".node") && (path.includes("musl") || !new RegExp(`linux[-_]${arch}/[^/]+$`).test(path));
@@ -39,9 +44,11 @@ export function copy(from, to, mode = 0o644) {
   chmodSync(to, mode);
 }
 
+/** Returns the text of a file of scripts/packaging/. */
+export const packagingText = (name) => readFileSync(join(root, "scripts", "packaging", name), "utf8");
+
 /** Returns a script of scripts/packaging/ with the steps that it calls. */
-export const serverScript = (name) =>
-  ["server.sh", name].map((file) => readFileSync(join(root, "scripts", "packaging", file), "utf8")).join("\n");
+export const serverScript = (name) => ["server.sh", name].map(packagingText).join("\n");
 
 /** Returns the files of the npm package, as paths from the root. `files` has names, folders, and `*` within a name. */
 function ownFiles() {
@@ -66,7 +73,7 @@ const filesOfDependency = ({ folder }, arch) =>
   filesUnder(join(root, folder))
     .map((path) => relative(root, path))
     // The code of the package yaml has a folder doc/.
-    .filter((path) => path.includes("/dist/") || !UNUSED.test(relative(folder, path)))
+    .filter((path) => path.includes("/dist/") || !UNUSED.some((pattern) => pattern.test(relative(folder, path))))
     .filter((path) => !isForOtherSystem(path, arch));
 
 function thirdPartyLicences(runtime, packages) {

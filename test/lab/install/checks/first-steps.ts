@@ -32,7 +32,9 @@ export const installation: Check = {
         [ -z "$(dpkg --verify ananta)" ]
         cd /usr/share
         [ -s doc/ananta/docs/reference/packages.md ]; [ -s zsh/vendor-completions/_ananta ]
-        grep -q "^.SS ananta pool add" man/man1/ananta.1; grep -q clusterId man/man8/ananta-mux.8
+        zgrep -q "^.SS ananta pool add" man/man1/ananta.1.gz; zgrep -q clusterId man/man8/ananta-mux.8.gz
+        zcat doc/ananta/changelog.gz | cmp - doc/ananta/CHANGELOG.md
+        [ -z "$(find /usr/lib/ananta/current/ ! -perm -o=r)" ]
         [ -s fish/vendor_completions.d/ananta.fish ]
         for file in $(grep -o '/usr/.*' doc/ananta/copyright); do [ -s $file ]; done
         grep -q Node.js /usr/lib/ananta/package/LICENSE-NODE
