@@ -24,6 +24,8 @@ const made = (format: "deb" | "tar", revision: number): (() => Promise<string>) 
 export const debianPackage = made("deb", 1);
 export const newerDebianPackage = made("deb", 2);
 export const archive = made("tar", 1);
+/** Compressed, as users get it. The others are not, to save time. */
+export const compressedDebianPackage = madeBy(`scripts/package.mjs --format deb --out '${inFolder("compressed")}'`);
 export const releasedPackage = ({ commit }: Release): (() => Promise<string>) =>
   madeBy(`scripts/old-commit.mjs ${commit} --deb`);
 

@@ -10,6 +10,7 @@ import { disturbedJoins, impostor, refusedJoins, secondInit, takenAddress } from
 import { longAbsences, renewalUnderLoad } from "./certificates.js";
 import { bareSystems, installation, readmeCommands } from "./first-steps.js";
 import { leave, removeDead } from "./leaving.js";
+import { lintian } from "./lintian.js";
 import { fromKeepalived } from "./moves.js";
 import { fromArchive, purge, removal, upgrade, upgradeOfRelease, upgradeOfSharedKeys } from "./package-life.js";
 import { powerOfAll, powerOfThree, powerOfTwo } from "./power.js";
@@ -29,6 +30,7 @@ export const SHORT_CHECKS: readonly PageCheck[] = [
 ];
 
 export const LONG_CHECKS: readonly PageCheck[] = [
+  lintian,
   removal,
   secondInit,
   upgrade,
