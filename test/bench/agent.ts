@@ -104,6 +104,7 @@ await runBenchmark({
     }
     const rate = (name: string): number | null => resultNumber(spreadOf(measured.get(name)!.rates).median);
     return {
+      packetsPerSecondOneFlow: rate("inbound, 1"),
       packetsPerSecondInbound: rate(`inbound, ${numberText(100_000)}`),
       packetsPerSecondSnat: rate(`SNAT, ${numberText(100_000)}`),
       ...(against === null ? {} : { slowerPercentMax: await compareBuilds(TRAFFIC, MODULE, against, runs, seconds) }),

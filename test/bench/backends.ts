@@ -5,10 +5,14 @@
 import { BUSY_POOL, measureOnlyMember, measureQueues, measureRestarts, SLOW_MEMBER } from "./backends/cases.js";
 import { makeSite } from "./backends/site.js";
 import { runBenchmark } from "./measure/benchmark.js";
-import { resultNumber } from "./measure/statistics.js";
+import { resultKey, resultNumber } from "./measure/statistics.js";
 import { expectRoomForSite, inSite } from "./real/site.js";
 
-const figure = (value: number | undefined, digits = 0): number | null => resultNumber(value ?? null, digits);
+/** A part that has not run has no keys. */
+const figuresOf = (prefix: readonly string[], figures: Readonly<Record<string, number>> | null) =>
+  Object.fromEntries(
+    Object.entries(figures ?? {}).map(([key, value]) => [resultKey(...prefix, key), resultNumber(value, 2)]),
+  );
 
 await runBenchmark({
   name: "backends",
@@ -27,22 +31,10 @@ await runBenchmark({
       const slow = parts.includes("slow-member") ? await measureQueues(SLOW_MEMBER, options) : null;
       const busy = parts.includes("busy-pool") ? await measureQueues(BUSY_POOL, options) : null;
       return {
-        refused: figure(restarts?.refused),
-        broken: figure(restarts?.broken),
-        timeouts: figure(restarts?.timeouts),
-        hashRefused: figure(restarts?.hashRefused),
-        haproxyBroken: figure(restarts?.haproxyBroken),
-        passedOn: figure(restarts?.passedOn),
-        passedOnExtraP99Ms: figure(restarts?.passedOnExtraP99Ms, 1),
-        warmExtraP99Ms: figure(restarts?.warmExtraP99Ms, 1),
-        onlyMemberRefused: figure(only?.refused),
-        onlyMemberTimeouts: figure(only?.timeouts),
-        slowMemberP99Ms: figure(slow?.p99Ms),
-        slowMemberP99Ratio: figure(slow?.ofHaproxy, 2),
-        slowMemberHashP99Ratio: figure(slow?.ofHash, 2),
-        busyPoolP99Ms: figure(busy?.p99Ms),
-        busyPoolP99Ratio: figure(busy?.ofHaproxy, 2),
-        busyPoolHashP99Ratio: figure(busy?.ofHash, 2),
+        ...figuresOf([], restarts),
+        ...figuresOf(["onlyMember"], only),
+        ...figuresOf(["slowMember"], slow),
+        ...figuresOf(["busyPool"], busy),
       };
     });
   },

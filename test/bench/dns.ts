@@ -88,6 +88,7 @@ await runBenchmark({
       queriesPerSecond: resultNumber(spreadOf(ours).median),
       peerQueriesPerSecond: resultNumber(spreadOf(peers).median),
       p99Ms: resultNumber(spreadOf(p99s).median, 2),
+      peerP99Ms: resultNumber(spreadOf(peerP99s).median, 2),
     };
   },
 });

@@ -295,14 +295,20 @@ await runBenchmark({
     for (const { name, measured } of builds) printMeasured(name, measured);
     if (etcd !== null) print("\nLongest time without an answer, in ms: etcd");
     printGaps("leader killed", etcd ?? []);
-    const { kills, stops, transfers, hostBlows, hostsWronglyRemoved } = own;
+    const { quiet, kills, stops, transfers, hostBlows, hostsWronglyRemoved } = own;
     const killed = gapsOf(gaps(kills));
     return {
+      quietP50Ms: resultNumber(gapsOf(quiet).p50),
+      quietMaxMs: resultNumber(gapsOf(quiet).max),
       killP50Ms: resultNumber(killed.p50),
       killP99Ms: resultNumber(killed.p99),
       killMaxMs: resultNumber(killed.max),
       stopP50Ms: resultNumber(gapsOf(gaps(stops)).p50),
+      stopMaxMs: resultNumber(gapsOf(gaps(stops)).max),
       etcdKillP50Ms: etcd === null ? null : resultNumber(gapsOf(etcd).p50),
+      etcdKillMaxMs: etcd === null ? null : resultNumber(gapsOf(etcd).max),
+      transferP50Ms: resultNumber(gapsOf(gaps(transfers)).p50),
+      transferMaxMs: resultNumber(gapsOf(gaps(transfers)).max),
       transferP99Ms: resultNumber(gapsOf(gaps(transfers)).p99),
       hostKillP50Ms: resultNumber(gapsOf(hostBlows).p50),
       hostKillMaxMs: resultNumber(gapsOf(hostBlows).max),
@@ -311,6 +317,9 @@ await runBenchmark({
       loadElections,
       busyElections: busy?.own ?? null,
       etcdBusyElections: busy?.etcd ?? null,
+      busyMinutes: minutes,
+      busyGrantsPerSecond: resultNumber(busy?.ownPerSecond ?? null, 1),
+      etcdBusyWritesPerSecond: resultNumber(busy?.etcdPerSecond ?? null, 1),
       ...(against === null ? {} : { slowerPercentMax: slowerPercentMax(own, other) }),
     };
   },

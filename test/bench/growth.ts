@@ -175,6 +175,17 @@ await runBenchmark({
       Math.max(...ratios.filter(([name]) => kind(name)).map(([, ratio]) => ratio));
     const isMemory = (name: string): boolean => name.startsWith("memory");
     return Promise.resolve({
+      vipKb: resultNumber(large.get("memory per VIP, KB") ?? null, 1),
+      hostKb: resultNumber(large.get("memory per host, KB") ?? null, 1),
+      rangeKb: resultNumber(large.get("memory per port range, KB") ?? null, 1),
+      changeRatioMax: resultNumber(
+        most((name) => name.endsWith(", us")),
+        2,
+      ),
+      packetRatio: resultNumber(
+        most((name) => name.startsWith("packet")),
+        2,
+      ),
       memoryRatioMax: resultNumber(most(isMemory), 2),
       timeRatioMax: resultNumber(
         most((name) => !isMemory(name)),

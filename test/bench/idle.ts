@@ -13,10 +13,11 @@ import { whyNot } from "../lab/requirements.js";
 import { pidOf } from "../lab/site/processes.js";
 import { cpuMsOf, familyOf, kernelMibOf, privateMibOf } from "./idle/footprint.js";
 import { print, progress, runBenchmark } from "./measure/benchmark.js";
-import { numberText, resultNumber, spreadOf, spreadText, sumOf } from "./measure/statistics.js";
+import { numberText, resultKey, resultNumber, spreadOf, spreadText, sumOf } from "./measure/statistics.js";
 
 const OURS = ["manager", "mux", "agent"] as const;
 const PEERS = ["keepalived", "haproxy"] as const;
+const ROWS = { manager: ["manager"], mux: ["mux"], agent: ["agent"], server: OURS, peer: PEERS } as const;
 const PACKAGES = { haproxy: ["haproxy"], keepalived: ["keepalived"], "redis-server": ["redis-server"] };
 const COMMAND_RUNS = 9;
 
@@ -85,10 +86,14 @@ await runBenchmark({
     print(
       `${"".padEnd(20)}${["private MiB", "kernel MiB", "CPU ms a minute"].map((text) => text.padEnd(22)).join("")}`,
     );
-    for (const units of [...OURS.map((unit) => [unit]), OURS, PEERS]) {
-      const cells = (["privateMib", "kernelMib", "cpuMsPerMinute"] as const).map((figure) =>
-        spreadText(spreadOf(sums(units, (cost) => cost[figure]))).padEnd(22),
-      );
+    const ofRows: Record<string, number | null> = {};
+    for (const [name, units] of Object.entries(ROWS)) {
+      const cells = (["privateMib", "kernelMib", "cpuMsPerMinute"] as const).map((figure) => {
+        const spread = spreadOf(sums(units, (cost) => cost[figure]));
+        ofRows[resultKey(name, figure, "p50")] = resultNumber(spread.median, 1);
+        ofRows[resultKey(name, figure, "max")] = resultNumber(spread.max, 1);
+        return spreadText(spread).padEnd(22);
+      });
       print(`${units.join(", ").padEnd(20)}${cells.join("")}`);
     }
     print(`CPU time of ananta --help: ${numberText(helpMs)} ms; of ananta status: ${numberText(statusMs)} ms`);
@@ -104,6 +109,7 @@ await runBenchmark({
       statusCpuMs: resultNumber(statusMs),
       peerMiB: most(sums(PEERS, mib)),
       peerCpuMsPerMinute: most(sums(PEERS, cpu)),
+      ...ofRows,
     };
   },
 });

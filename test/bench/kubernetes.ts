@@ -107,6 +107,9 @@ function resultOf(small: Figures, large: Figures): readonly (readonly [string, n
     changeMs: resultNumber(large.changeMs.median),
     longestChangeMs: resultNumber(large.changeMs.max),
     controllerMegabytes: resultNumber(large.megabytes),
+    smallSecondsToAllInForce: resultNumber(small.seconds, 1),
+    smallChangeMs: resultNumber(small.changeMs.median),
+    smallControllerMegabytes: resultNumber(small.megabytes),
     timeGrowth: growthOf("seconds"),
     memoryGrowth: growthOf("megabytes"),
   }).map(([key, value]) => [large.backends === "nodes" ? key : `pods${key[0]?.toUpperCase()}${key.slice(1)}`, value]);

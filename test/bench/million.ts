@@ -17,8 +17,6 @@ const SOURCES = "198.18.0.0/16";
 const AGENT = WEB1.processOf("agent");
 const OTHER_CALLS = { connections: 200, downloads: 0, queries: 100, outbound: 120, seed: 1 };
 const QUIET_MS = 5_000;
-/** Time in which the entries of closed connections end, and their memory goes back. */
-const RETURN_SECONDS = 120;
 
 const agent = (): readonly number[] => [pidOf(AGENT) ?? 0];
 const agentMib = (): number => Math.round(privateMibOf(agent()) + kernelMibOf(agent()));
@@ -38,7 +36,11 @@ async function makeSite(): Promise<void> {
   await untilServing(ANANTA);
 }
 
-async function measure({ connections, rate }: Readonly<Record<"connections" | "rate", number>>) {
+async function measure({
+  connections,
+  rate,
+  after: afterSeconds,
+}: Readonly<Record<"connections" | "rate" | "after", number>>) {
   const client = new Program("client", `${programPath("hold")} call ${VIPS.held.ipv4} ${PORT} ${connections} ${rate}`);
   const harm = { failed: 0, late: 0 };
   const add = (what: string, { failed, late }: typeof harm): void => {
@@ -75,7 +77,7 @@ async function measure({ connections, rate }: Readonly<Record<"connections" | "r
   const restartSeconds = Math.round((performance.now() - killedMs) / 1_000);
 
   await step("close", "closing after a kill of the agent");
-  await sleep(RETURN_SECONDS * 1_000);
+  await sleep(afterSeconds * 1_000);
   const after = { listedEnded: (await ANANTA.openConnections?.())?.length ?? null, afterMiB: agentMib() };
   await client.stop("SIGKILL");
   return { held, ...harm, idleMiB, fullMiB, ...after, cpuPercent, restartSeconds };
@@ -87,6 +89,7 @@ await runBenchmark({
   options: {
     connections: { meaning: "connections; each takes 9 KB of this machine", default: 1e6, min: 1_000, max: 1.8e6 },
     rate: { meaning: "connections that open, talk or close in a second", default: 20_000, min: 100, max: 100_000 },
+    after: { meaning: "seconds in which closed connections return their memory", default: 120, min: 0, max: 3_600 },
   },
   run: async (options) => {
     await expectRoomForSite({ "gcc libc6-dev": ["cc"] });

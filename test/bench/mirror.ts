@@ -101,6 +101,7 @@ await runBenchmark({
     return {
       throughputRatio: resultNumber(Math.min(...limited.map(ratio)), 3),
       machineCpuPercent: resultNumber(Math.max(...limited.map(extraCpu)), 1),
+      agentCpuPercent: resultNumber(Math.max(...limited.map((one) => median(one, "a mirror session", agentCpu)))),
       missedPercent: resultNumber(missed, 2),
       fullThroughputRatio: resultNumber(Math.min(...full.map(ratio)), 2),
     };

@@ -141,10 +141,12 @@ await runBenchmark({
     }
     print(`over loopback UDP, one datagram per packet: ${numberText(await loopback(seconds * 1_000))} packets/s`);
     for (const line of maglevReport()) print(line);
+    const one = measured.get("1 flow");
     const known = measured.get("100,000 flows");
     const flood = measured.get("SYN flood");
-    assert(known !== undefined && flood !== undefined, "both were measured");
+    assert(one !== undefined && known !== undefined && flood !== undefined, "all were measured");
     return {
+      packetsPerSecondOneFlow: resultNumber(spreadOf(one.rates).median),
       packetsPerSecond100k: resultNumber(spreadOf(known.rates).median),
       packetsPerSecondSynFlood: resultNumber(spreadOf(flood.rates).median),
       bytesPerPacketAllocated: resultNumber(Math.max(...[...measured.values()].map((m) => m.bytesPerPacket)), 3),

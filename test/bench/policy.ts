@@ -3,9 +3,8 @@
  * It runs the agent's real data plane and reserve and the Managers' real state machine in virtual time.
  * test/bench/README.md describes the method.
  */
-import { assert } from "../../lib/core/assert.js";
 import { print, progress, runBenchmark } from "./measure/benchmark.js";
-import { numberText, resultNumber, spreadOf, spreadText } from "./measure/statistics.js";
+import { numberText, resultKey, resultNumber, spreadOf, spreadText } from "./measure/statistics.js";
 import { POLICIES, type PolicyName } from "./policy/policies.js";
 import { BURST, type Load, type Outcome, play, STEADY } from "./policy/scenario.js";
 
@@ -60,17 +59,12 @@ await runBenchmark({
     print(
       `Steady: 50 DIPs with 0.5 to 25 connections/s for 5 minutes, early refill: ${percents(steady, ({ servedAtOnce }) => servedAtOnce, 3)} % find a port in the agent's reserve`,
     );
-    const ours = burst.get("early-refill") ?? [];
-    assert(ours.length === runs, "every policy was played");
+    const shares = [...burst].flatMap(([policy, outcomes]) => [
+      [resultKey("waitShare", policy), share(outcomes, ({ waited }) => waited)] as const,
+      [resultKey("failShare", policy), share(outcomes, ({ failed }) => failed)] as const,
+    ]);
     return Promise.resolve({
-      waitShareEarlyRefill: resultNumber(
-        share(ours, ({ waited }) => waited),
-        6,
-      ),
-      failShareEarlyRefill: resultNumber(
-        share(ours, ({ failed }) => failed),
-        6,
-      ),
+      ...Object.fromEntries(shares.map(([key, value]) => [key, resultNumber(value, 6)])),
       servedLocally: resultNumber(
         share(steady, ({ servedAtOnce }) => servedAtOnce),
         6,

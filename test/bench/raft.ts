@@ -195,8 +195,10 @@ await runBenchmark({
     const p50 = (result: LoopResult): number => result.p50Ms;
     return {
       coreEntriesPerSecond: resultNumber(core.median),
+      commitsPerSecond1: resultNumber(median("stream", 1, rate)),
       commitsPerSecond256: resultNumber(median("stream", 256, rate)),
       commitP50MsAt1: resultNumber(median("stream", 1, p50), 2),
+      commitP50MsAt256: resultNumber(median("stream", 256, p50), 2),
       etcdPutsPerSecond256: resultNumber(median("etcd", 256, rate)),
       etcdLeanPutsPerSecond256: resultNumber(median("lean", 256, rate)),
       etcdP50MsAt1: resultNumber(median("etcd", 1, p50), 2),

@@ -4,7 +4,7 @@
  * nftables and through HAProxy. `real/rows.ts` compares them.
  */
 import { print, runBenchmark } from "./measure/benchmark.js";
-import { resultNumber, spreadOf } from "./measure/statistics.js";
+import { resultKey, resultNumber, spreadOf } from "./measure/statistics.js";
 import { AGENTLESS_VARIANTS, makeAgentlessSite } from "./real/agentless-site.js";
 import { compareDispatch } from "./real/dispatch.js";
 import { LOADS, type Load, type LoadName } from "./real/loads.js";
@@ -64,6 +64,14 @@ async function runSteps(steps: readonly Step[], options: Options, samples: Sampl
   return failed;
 }
 
+/** The figures of each load on each of its ways, such as `freshKernelPerSecond`. */
+const figuresOf = ({ name, variants }: Step, samples: Samples): readonly (readonly [string, number | null])[] =>
+  variants.flatMap((variant) =>
+    Object.entries(samples.of(name, variant.name).figures)
+      .filter(([, value]) => Number.isFinite(value))
+      .map(([key, value]) => [resultKey(name, variant.name, key), resultNumber(value, 2)] as const),
+  );
+
 function measureXdp(): { readonly xdp: number; readonly minimal: number } {
   const programs = measurePrograms(50);
   const [xdp, minimal] = [spreadOf(programs.mux).median, spreadOf(programs.minimal).median];
@@ -99,23 +107,29 @@ await runBenchmark({
       : await withSite(tunnel, async () => {
           await addServices(variants);
           await run(steps.filter(({ load }) => load.fillsTables !== true));
-          const dispatchRatio =
-            options.requests === 1 && parts.includes("dispatch") ? await compareDispatch(options) : null;
-          const gapMs = options.upgrade === 1 && parts.includes("upgrade") ? await measureUpgrades(tunnel) : null;
+          const dispatch = options.requests === 1 && parts.includes("dispatch") ? await compareDispatch(options) : null;
+          const gaps = options.upgrade === 1 && parts.includes("upgrade") ? await measureUpgrades(tunnel) : null;
           await run(steps.filter(({ load }) => load.fillsTables === true));
           // Last, because it changes the ways.
           const recordsRatio = records === 0 ? null : await compareRecords(rounds, seconds);
-          return { dispatchRatio, gapMs, recordsRatio };
+          return { dispatch, gaps, recordsRatio };
         });
     if (agentlessSteps.length > 0) await inSite(makeAgentlessSite, () => run(agentlessSteps));
     printGoals(rows, options, samples);
     if (failed > 0) throw new Error(`${failed} measurements have failed; the tables lack them`);
+    const { dispatch = null, gaps = null } = ofSite ?? {};
     return {
       ...Object.fromEntries(
         FIGURES.map(({ key, value, digits }) => [key, resultNumber(value(samples, seconds), digits)]),
       ),
-      dispatchRatio: resultNumber(ofSite?.dispatchRatio ?? null, 3),
-      upgradeGapMs: resultNumber(ofSite?.gapMs ?? null, 1),
+      ...Object.fromEntries([...steps, ...agentlessSteps].flatMap((step) => figuresOf(step, samples))),
+      dispatchRatio: resultNumber(dispatch?.ratio ?? null, 3),
+      dispatchPerSecond: resultNumber(dispatch?.least ?? null),
+      dispatchHashPerSecond: resultNumber(dispatch?.hashed ?? null),
+      upgradeGapMs: resultNumber(gaps === null ? null : Math.max(gaps.agentMs, gaps.muxMs), 1),
+      agentUpgradeGapMs: resultNumber(gaps?.agentMs ?? null, 1),
+      muxUpgradeGapMs: resultNumber(gaps?.muxMs ?? null, 1),
+      noUpgradeGapMs: resultNumber(gaps?.idleMs ?? null, 1),
       xdpNsPerPacket: resultNumber(programs?.xdp ?? null),
       minimalXdpNsPerPacket: resultNumber(programs?.minimal ?? null),
       ...(records === 0 ? {} : { recordsRatio: ofSite?.recordsRatio ?? null }),

@@ -4,7 +4,7 @@
  * sixth replica that catches up. test/bench/README.md explains each row.
  */
 import { print, runBenchmark } from "./measure/benchmark.js";
-import { numberText, resultNumber } from "./measure/statistics.js";
+import { numberText, resultNumber, type Spread, spreadOf } from "./measure/statistics.js";
 import { LargeSite, MANAGERS, type PhaseStalls, SNAPSHOT_EVERY_ENTRIES } from "./scale/large-site.js";
 import { poolsOf, type SiteSize } from "./scale/objects.js";
 import { INTERVAL_MS } from "./scale/stall-watch.js";
@@ -75,17 +75,17 @@ await runBenchmark({
     const large = await LargeSite.start(size, { portsFrom: options["ports-from"], profile });
     let turns: ReturnType<LargeSite["longestTurns"]> = [];
     try {
-      await large.phase("configuration is applied", () => large.configure());
-      await large.phase("agents register and follow", () => large.connect());
-      await large.phase("every DIP gets ports", () => large.grantAll());
+      const configureSeconds = await large.phase("configuration is applied", () => large.configure());
+      const registerSeconds = await large.phase("agents register and follow", () => large.connect());
+      const grantSeconds = await large.phase("every DIP gets ports", () => large.grantAll());
       await large.phase("every replica takes a snapshot", () => large.snapshots());
       const full = (await large.figures()).filter((one) => one !== null);
-      const managerMb = Math.max(
-        ...large.memory().flatMap(({ name, nowMb }) => (name.startsWith("manager") ? [nowMb] : [])),
-      );
+      const memoryOf = (role: string): Spread =>
+        spreadOf(large.memory().flatMap(({ name, nowMb }) => (name.startsWith(role) ? [nowMb] : [])));
+      const [managerMb, muxMb] = [memoryOf("manager"), memoryOf("mux")];
       await large.phase("the leader dies and comes back", () => large.killLeader());
       await large.phase("a MUX is killed and started", () => large.restartMux());
-      await large.phase("a sixth replica joins", () => large.joinSixth());
+      const joinSeconds = await large.phase("a sixth replica joins", () => large.joinSixth());
       await large.phase("an operator looks", () => large.reads());
       const after = (await large.figures()).filter((one) => one !== null);
       const stalls = large.stalls();
@@ -99,7 +99,15 @@ await runBenchmark({
       );
       print("late: longest hold-up with all that it waited for; GC: pauses of the collector in the longest own one");
       return {
-        managerMb: resultNumber(managerMb),
+        managerMb: resultNumber(managerMb.max),
+        managerMbMin: resultNumber(managerMb.min),
+        muxMb: resultNumber(muxMb.max),
+        muxMbMin: resultNumber(muxMb.min),
+        configureSeconds: resultNumber(configureSeconds, 1),
+        registerSeconds: resultNumber(registerSeconds, 1),
+        grantSeconds: resultNumber(grantSeconds, 1),
+        joinSeconds: resultNumber(joinSeconds, 1),
+        snapshotMiB: resultNumber(large.snapshotBytes() / 2 ** 20, 1),
         snapshotSeconds: resultNumber(Math.max(...full.map(({ snapshotSeconds }) => snapshotSeconds)), 2),
         restoreSeconds: resultNumber(Math.max(...after.map(({ restoreSeconds }) => restoreSeconds)), 2),
         longestStallMs: resultNumber(Math.max(...stalls.map(({ ownMs }) => ownMs))),

@@ -260,7 +260,21 @@ await runBenchmark({
       print(
         `\nTLS, ${TLS_REQUESTERS} concurrent: ${(overTls / plain).toFixed(2)} of the grants per second in plain text`,
       );
+    const points = samples.flatMap(({ subject, requesters }) => [
+      [
+        `${subject}PerSecondAt${requesters}`,
+        resultNumber(median(subject, requesters, (result) => result.perSecond)),
+      ] as const,
+      [
+        `${subject}P50MsAt${requesters}`,
+        resultNumber(
+          median(subject, requesters, (result) => result.p50Ms),
+          2,
+        ),
+      ] as const,
+    ]);
     return {
+      ...Object.fromEntries(points),
       grantsPerSecond256: resultNumber(plain),
       grantsPerSecond256Tls: resultNumber(overTls),
       unaryGrantsPerSecond256: resultNumber(median("unary", UNARY_REQUESTERS, (result) => result.perSecond)),
@@ -278,10 +292,6 @@ await runBenchmark({
       ),
       etcdPutsPerSecond256: resultNumber(median("etcd", 256, (result) => result.perSecond)),
       etcdLeanPutsPerSecond256: resultNumber(median("lean", 256, (result) => result.perSecond)),
-      etcdP50MsAt1: resultNumber(
-        median("etcd", 1, (result) => result.p50Ms),
-        2,
-      ),
       randomP50Ms: resultNumber(
         median("random", 1, (result) => result.p50Ms),
         2,

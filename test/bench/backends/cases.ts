@@ -39,6 +39,19 @@ function byDispatch(calls: readonly Call[], returned: readonly ReturnedSyn[]) {
   return { passed: [...passed], others: whole.filter((call) => !passed.has(call)) };
 }
 
+const failuresOf = (ours: readonly Call[], hash: readonly Call[], haproxy: readonly Call[]) => ({
+  connections: ours.length,
+  refused: countOf(ours, "refused"),
+  broken: countOf(ours, "broken"),
+  timeouts: countOf(ours, "timeout"),
+  hashRefused: countOf(hash, "refused"),
+  hashBroken: countOf(hash, "broken"),
+  hashTimeouts: countOf(hash, "timeout"),
+  haproxyRefused: countOf(haproxy, "refused"),
+  haproxyBroken: countOf(haproxy, "broken"),
+  haproxyTimeouts: countOf(haproxy, "timeout"),
+});
+
 export async function measureRestarts({ kills, seed }: Options) {
   const trial: Trial = {
     title: `three members, ${kills} kills and restarts`,
@@ -67,12 +80,10 @@ export async function measureRestarts({ kills, seed }: Options) {
     [HAPROXY.title]: haproxy,
   });
   return {
-    refused: countOf(ours, "refused"),
-    broken: countOf(ours, "broken"),
-    timeouts: countOf(ours, "timeout"),
-    hashRefused: countOf(hash, "refused"),
-    haproxyBroken: countOf(haproxy, "broken"),
+    ...failuresOf(ours, hash, haproxy),
     passedOn: passed.length,
+    passedOnP50Ms: latencyMs(passed, 0.5),
+    othersP50Ms: latencyMs(others, 0.5),
     passedOnExtraP99Ms: latencyMs(passed, 0.99) - latencyMs(others, 0.99),
     warmExtraP99Ms: latencyMs(warm(passed), 0.99) - latencyMs(warm(others), 0.99),
   };
@@ -90,7 +101,7 @@ export async function measureOnlyMember({ seed }: Options) {
   const ours = await runTrial(trial, TWO_MUXES);
   const [hash, haproxy] = [await runTrial(trial, HASH), await runTrial(trial, HAPROXY)];
   printCalls(trial.title, { [TWO_MUXES.title]: ours, [HASH.title]: hash, [HAPROXY.title]: haproxy });
-  return { refused: countOf(ours, "refused"), timeouts: countOf(ours, "timeout") };
+  return failuresOf(ours, hash, haproxy);
 }
 
 interface LoadedPool extends Pick<Trial, "title" | "meansMs"> {
@@ -105,7 +116,7 @@ export const SLOW_MEMBER: LoadedPool = {
 };
 export const BUSY_POOL: LoadedPool = { title: "eight equal members", meansMs: Array<number>(8).fill(10), load: 0.9 };
 
-/** The figures are those of the worse of one and two MUXes. */
+/** `p99Ms` and the ratios are those of the worse of one and two MUXes. */
 export async function measureQueues({ title, meansMs, load }: LoadedPool, { seconds, seed }: Options) {
   const perSecond = load * sumOf(meansMs.map((meanMs) => 1_000 / meanMs));
   const trial: Trial = { title: `${title}, ${Math.round(100 * load)} % load`, meansMs, perSecond, seconds, seed };
@@ -117,6 +128,9 @@ export async function measureQueues({ title, meansMs, load }: LoadedPool, { seco
     [HASH.title]: hash,
     [HAPROXY.title]: haproxy,
   });
-  const p99Ms = Math.max(latencyMs(one, 0.99), latencyMs(two, 0.99));
-  return { p99Ms, ofHaproxy: p99Ms / latencyMs(haproxy, 0.99), ofHash: p99Ms / latencyMs(hash, 0.99) };
+  const [oneMuxP99Ms, twoMuxesP99Ms] = [latencyMs(one, 0.99), latencyMs(two, 0.99)];
+  const [hashP99Ms, haproxyP99Ms] = [latencyMs(hash, 0.99), latencyMs(haproxy, 0.99)];
+  const p99Ms = Math.max(oneMuxP99Ms, twoMuxesP99Ms);
+  const ratios = { p99Ratio: p99Ms / haproxyP99Ms, hashP99Ratio: p99Ms / hashP99Ms };
+  return { p99Ms, oneMuxP99Ms, twoMuxesP99Ms, hashP99Ms, haproxyP99Ms, ...ratios };
 }

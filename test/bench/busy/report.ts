@@ -1,7 +1,7 @@
 /** The tables and the `RESULT` of `bench -- busy`. */
 import { FAMILIES } from "../../lab/site/plan.js";
 import { print } from "../measure/benchmark.js";
-import { numberText, resultNumber, sumOf } from "../measure/statistics.js";
+import { numberText, resultKey, resultNumber, sumOf } from "../measure/statistics.js";
 import { printTable } from "../real/tables.js";
 import { countOf, HARM_NAMES, HARMS, largest, skewPercent, type Call } from "./figures.js";
 import type { Trial } from "./trial.js";
@@ -47,9 +47,9 @@ export function printTrials(trials: readonly Trial[]): void {
     for (const connection of listed?.slice(0, LISTED_SHOWN) ?? []) print(`listed after ${fault}: ${connection}`);
 }
 
-/** Joins words in camel case. Ananta's keys have no prefix. */
+/** Ananta's keys have no prefix. */
 const keyOf = ({ name }: Variant, ...words: readonly string[]): string =>
-  (name === "ananta" ? words : [name, ...words]).join(" ").replace(/ (.)/g, (_, first: string) => first.toUpperCase());
+  resultKey(...(name === "ananta" ? words : [name, ...words]));
 
 /** The figures of a load balancer that did not run are null. */
 export function resultOf(variants: readonly Variant[], all: readonly Trial[]): Record<string, number | null> {
@@ -62,13 +62,15 @@ export function resultOf(variants: readonly Variant[], all: readonly Trial[]): R
     const most = (values: readonly number[]): number => Math.max(...values);
     for (const harm of HARM_NAMES) put(harm, ({ calls, killsServices }) => (killsServices ? 0 : countOf(calls, harm)));
     put("calls", ({ calls }) => calls.length);
+    put("pauseMs", ({ calls }) => largest(calls.filter(HARMS.paused), "pauseMs"), most);
     put("lagMs", ({ calls }) => largest(calls, "lagMs"), most);
     put("shareSkewPercent", ({ shares }) => skewPercent(shares), most);
     if (variant.openConnections !== undefined) put("listedEnded", ({ listed }) => listed?.length ?? 0, most);
   }
-  for (const { variant, fault, calls } of all)
-    for (const harm of ["failed", "broken", "late"] as const)
-      result[keyOf(variant, fault, harm)] = countOf(calls, harm);
+  for (const { variant, fault, calls } of all) {
+    result[keyOf(variant, fault, "calls")] = calls.length;
+    for (const harm of HARM_NAMES) result[keyOf(variant, fault, harm)] = countOf(calls, harm);
+  }
   for (const { variant, fault, calls } of all.filter(({ killsServices }) => killsServices))
     result[keyOf(variant, fault, "refused")] = calls.filter(({ outcome }) => outcome === "refused").length;
   return result;

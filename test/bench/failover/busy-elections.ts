@@ -64,8 +64,8 @@ async function startLoadedEtcd({ load, portsFrom }: BusyOptions) {
   };
 }
 
-/** Returns by how much the term of each has risen. */
-export async function busyElections(options: BusyOptions): Promise<{ own: number; etcd: number | null }> {
+/** Returns by how much the term of each has risen, and its answers per second meanwhile. */
+export async function busyElections(options: BusyOptions) {
   const site = await AnantaSite.start(options.load, options.portsFrom);
   const etcd = await startLoadedEtcd(options);
   if (etcd === null) progress(ETCD_MISSING);
@@ -79,11 +79,16 @@ export async function busyElections(options: BusyOptions): Promise<{ own: number
     runAhead(true);
     await pause(options.minutes * 60_000).finally(endBusyProcesses);
     runAhead(false);
-    const [own, others] = answers().map((count, at) => ((count - answered[at]!) / options.minutes / 60).toFixed(0));
-    progress(`beside ${options.processes} busy processes: ${own} grants/s, and ${others} writes/s of etcd`);
+    const [own = 0, others = 0] = answers().map((count, at) => (count - answered[at]!) / options.minutes / 60);
+    progress(`beside the busy processes: ${own.toFixed(0)} grants/s, and ${others.toFixed(0)} writes/s of etcd`);
     await pause(RECOVERY_MS);
     const after = await terms();
-    return { own: after[0] - before[0], etcd: etcd && after[1] - before[1] };
+    return {
+      own: after[0] - before[0],
+      etcd: etcd && after[1] - before[1],
+      ownPerSecond: own,
+      etcdPerSecond: etcd && others,
+    };
   } finally {
     await etcd?.stop();
     await site.stop();

@@ -12,14 +12,17 @@ const FILE_SYSTEMS: Readonly<Record<number, string>> = {
 };
 
 /** `folder` is the one to which the benchmark writes. */
-export function machineText(folder: string): string {
+export function machineOf(folder: string): string {
   const kind = statfsSync(folder).type;
   const disk = FILE_SYSTEMS[kind] ?? `file system 0x${kind.toString(16)}`;
   const memory = (totalmem() / 2 ** 30).toFixed(0);
   const cpu = cpus()[0]?.model.trim() ?? "unknown CPU";
-  const [load = 0] = loadavg();
-  return `${availableParallelism()} x ${cpu}, ${memory} GiB, ${disk}, ${type()} ${release()}, Node ${process.version}, load ${load.toFixed(2)} at the start`;
+  return `${availableParallelism()} x ${cpu}, ${memory} GiB, ${disk}, ${type()} ${release()}, Node ${process.version}`;
 }
+
+/** The same with its present load. */
+export const machineText = (folder: string): string =>
+  `${machineOf(folder)}, load ${(loadavg()[0] ?? 0).toFixed(2)} at the start`;
 
 /** Returns the time in s for which a hypervisor has withheld this machine's processors since the boot. */
 export function stolenSeconds(): number {

@@ -38,6 +38,10 @@ export function spreadText(spread: Spread, digits = 0): string {
 export const numberText = (value: number, digits = 0): string =>
   value.toLocaleString("en-US", { minimumFractionDigits: digits, maximumFractionDigits: digits });
 
+/** Joins words in camel case, as a key of a RESULT line. */
+export const resultKey = (...words: readonly string[]): string =>
+  words.join(" ").replace(/\W+(.)/g, (_, first: string) => first.toUpperCase());
+
 /** Number for RESULT lines with only its significant digits; null: not measured. */
 export function resultNumber(value: number | null, digits = 0): number | null {
   return value === null || !Number.isFinite(value) ? null : Number(value.toFixed(digits));

@@ -45,21 +45,22 @@ async function runRound(round: number, seconds: number): Promise<{ readonly leas
   return { least, hashed };
 }
 
-/** Returns the median of the rounds' ratios. */
-export async function compareDispatch({ rounds, seconds }: Timing): Promise<number> {
+/** Returns the medians of the rounds' rates and ratios. */
+export async function compareDispatch({ rounds, seconds }: Timing) {
   progress(`inbound connections/s of two pools: ${rounds * POOLS.length * LENGTH * seconds} s`);
   await addPools();
   await runRound(0, 1); // V8 compiles the code, and the tables grow
   const rates = [];
   for (let round = 0; round < rounds; round++) rates.push(await runRound(round, seconds));
   await ananta(`delete ${POOLS.map(({ name }) => `vip/${name} pool/${name}`).join(" ")}`);
-  const ratio = spreadOf(rates.map(({ least, hashed }) => least / hashed));
+  const ratio = spreadOf(rates.map((rate) => rate.least / rate.hashed));
+  const [least, hashed] = [spreadOf(rates.map((rate) => rate.least)), spreadOf(rates.map((rate) => rate.hashed))];
   print(`\ninbound connections/s to two members, ${rounds} x ${LENGTH * seconds} s in turns of ${TURN_MS} ms`);
   printTable([
     ["pool", "median [range]"],
-    ["redispatch and least connections", spreadText(spreadOf(rates.map(({ least }) => least)))],
-    ["plain hash", spreadText(spreadOf(rates.map(({ hashed }) => hashed)))],
+    ["redispatch and least connections", spreadText(least)],
+    ["plain hash", spreadText(hashed)],
     ["ratio; the goal is 0.97", spreadText(ratio, 3)],
   ]);
-  return ratio.median;
+  return { least: least.median, hashed: hashed.median, ratio: ratio.median };
 }

@@ -32,6 +32,21 @@ export class Series {
   get cpuPerUnit(): number {
     return this.spread(({ allCpu, units }) => allCpu / units).median;
   }
+
+  /** Its figures in `RESULT`, by the ends of their keys. Times are in us for a request or a GB. */
+  get figures(): Readonly<Record<string, number>> {
+    const { median, min, max } = this.spread(({ perSecond }) => perSecond);
+    return {
+      perSecond: median,
+      perSecondMin: min,
+      perSecondMax: max,
+      failed: this.sum("failed"),
+      cpuMicros: 1e6 * this.cpuPerUnit,
+      muxMicros: 1e6 * this.share("muxCpu", "units"),
+      agentMicros: 1e6 * this.share("agentCpu", "units"),
+      processPercent: 100 * Math.max(this.share("toMux", "atMux"), this.share("toAgent", "atHost")),
+    };
+  }
 }
 
 export class Samples {

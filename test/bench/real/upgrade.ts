@@ -20,8 +20,8 @@ interface Waits {
   readonly open: number;
 }
 
-/** Returns the longest wait in ms of any connection. Throws if a connection has ended. */
-export async function measureUpgrades(tunnel: Tunnel): Promise<number> {
+/** Returns the longest wait in ms of any connection, with each upgrade and without. Throws if one has ended. */
+export async function measureUpgrades(tunnel: Tunnel) {
   // Both MUXes announce the VIP, so that its connections can move to the other one.
   await on("router", `ip route del ${UPGRADED.ipv4}/32 metric 1`);
   const script = resolve("dist", "test", "lab", "programs", "steady-client.js");
@@ -55,7 +55,7 @@ export async function measureUpgrades(tunnel: Tunnel): Promise<number> {
     }
     print(`\nlongest wait of ${CONNECTIONS} open connections while a process is upgraded`);
     for (const [name, longestMs] of measured) print(`${name.padEnd(34)} ${longestMs.toFixed(1).padStart(6)} ms`);
-    return Math.max(...[...measured].slice(1).map(([, longestMs]) => longestMs));
+    return { idleMs: idle.longestMs, agentMs: measured.get("host1")!, muxMs: measured.get("mux1")! }; // set above
   } finally {
     await client.stop("SIGKILL");
     await routeVip(UPGRADED.ipv4, 1);

@@ -101,22 +101,24 @@ export class LargeSite {
     this.#channels = site.api.endpoints.map((address) => site.env.network.connect(address, { reconnectMaxMs: 250 }));
   }
 
-  async phase(name: string, work: () => Promise<string>): Promise<void> {
+  /** Returns its duration in seconds. */
+  async phase(name: string, work: () => Promise<string>): Promise<number> {
     const fromMs = Date.now();
     this.#doing = "";
     const told = setInterval(() => progress(`${name}: ${this.#doing || "under way"}`), PROGRESS_MS);
     try {
-      this.#note(name, fromMs, await work());
+      return this.#note(name, fromMs, await work());
     } finally {
       clearInterval(told);
     }
   }
 
-  #note(name: string, fromMs: number, note: string): void {
+  #note(name: string, fromMs: number, note: string): number {
     const toMs = Date.now();
     const seconds = (toMs - fromMs) / 1_000;
     progress(`${name}: ${seconds.toFixed(1)} s${note === "" ? "" : `, ${note}`}`);
     this.phases.push({ name, seconds, fromMs, toMs, note });
+    return seconds;
   }
 
   async configure(): Promise<string> {

@@ -28,12 +28,15 @@ export const results = {
       const counts = failures.filter(({ what }) => what.includes(word)).map(({ survived }) => survived);
       return counts.length === 0 ? null : Math.min(...counts);
     };
-    const killed = failures.find(({ what, routeGoneMs }) => what.includes("MUX killed") && routeGoneMs !== null);
+    const goneMs = (word: string): number | null => {
+      const ms = failures.find(({ what, routeGoneMs }) => what.includes(word) && routeGoneMs !== null)?.routeGoneMs;
+      return typeof ms === "number" ? Math.round(ms) : null;
+    };
     return {
       survivedMuxKill: least("MUX killed"),
       survivedAgentRestart: least("agent killed"),
-      routeGoneMs:
-        killed?.routeGoneMs === undefined || killed.routeGoneMs === null ? null : Math.round(killed.routeGoneMs),
+      routeGoneMs: goneMs("MUX killed"),
+      stoppedRouteGoneMs: goneMs("MUX stopped"),
     };
   },
 };

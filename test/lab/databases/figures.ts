@@ -1,4 +1,5 @@
 /** The results of the failovers, for the table at the end and the RESULT line. */
+import { resultKey } from "../../bench/measure/statistics.js";
 
 /** What the clients of one address have seen of one fault. */
 export interface Effect {
@@ -45,6 +46,20 @@ export function figures(of: readonly Failover[] = failovers) {
     lostWrites: sum(ananta, "lostWrites"),
     peerLostWrites: sum(peer, "lostWrites"),
   };
+}
+
+/** The longest times to resume after each fault, with keys such as `redisPrimaryKilledMs`. */
+export function resumeTimes(): Readonly<Record<string, number>> {
+  const times: Record<string, number> = {};
+  for (const { what, ananta, peer } of failovers)
+    for (const [prefix, { resumeMs }] of [
+      [[], ananta],
+      [["peer"], peer],
+    ] as const) {
+      const key = resultKey(...prefix, what.toLowerCase(), "ms");
+      times[key] = Math.max(times[key] ?? 0, resumeMs);
+    }
+  return times;
 }
 
 /** Returns the table of docs/how-to/database-primary.md. Each cell has Ananta's figure, and then that of the peer. */

@@ -11,7 +11,7 @@ import { FOLDER } from "../site/plan.js";
 import { fencing, rotating, switching } from "./active-member.js";
 import { failingOver } from "./failovers.js";
 import { DIVIDED, KILLED, OFF, PLANNED } from "./faults.js";
-import { figures, table } from "./figures.js";
+import { figures, resumeTimes, table } from "./figures.js";
 import { checkingMariaDb, galera, oneWriter, promotedRedis } from "./one-writer.js";
 import { followingPage, promotingPage } from "./page.js";
 import { POSTGRESQL, postgresqlPrograms } from "./postgresql.js";
@@ -104,7 +104,7 @@ async function run(checks: readonly Check[]): Promise<boolean> {
   });
   for (const line of table()) print(line);
   print(`${passed} passed, ${failed} failed`);
-  print(`RESULT ${JSON.stringify({ ...figures(), ...times, passed, failed })}`);
+  print(`RESULT ${JSON.stringify({ ...figures(), ...resumeTimes(), ...times, passed, failed })}`);
   return failed === 0;
 }
 

@@ -5,10 +5,16 @@ export const figures = {
   rolloutFailures: null as number | null,
   /** Refused connections in the rollouts of pods without `preStop`. */
   rolloutRefusals: null as number | null,
+  /** All connections of those rollouts, and the ones that opened and got no answer. */
+  rolloutConnections: null as number | null,
+  rolloutBroken: null as number | null,
   /** Packets of selected pods that left with another address, and those of other pods that left with theirs. */
   wrongEgressAddresses: null as number | null,
   /** Median, with pods as DIPs. */
   readyToFirstRequestMs: null as number | null,
+  /** The same with nodes as DIPs, and at their node ports without Ananta. */
+  nodesReadyToFirstRequestMs: null as number | null,
+  nodePortReadyToFirstRequestMs: null as number | null,
   rotationFailedRequests: null as number | null,
   lifecycleSteps: 0,
   /** From the end of a step until the site is healthy. */

@@ -105,9 +105,11 @@ export const ROLLOUTS: ServiceCheck = {
     const delays = await watch.stop();
     expect(delays.length === UPDATES * REPLICAS, `${delays.length} new pods`);
     const medianMs = median(delays.map(({ vipMs }) => vipMs));
-    const proxy = `${median(delays.map(({ proxyMs }) => proxyMs))} ms with kube-proxy alone`;
+    const nodePortMs = median(delays.map(({ proxyMs }) => proxyMs));
+    const proxy = `${nodePortMs} ms with kube-proxy alone`;
     // A node that gets its first pod must pass a health check, so the figure is that of pods as DIPs.
     if (services.backends === "pods") figures.readyToFirstRequestMs = medianMs;
+    else [figures.nodesReadyToFirstRequestMs, figures.nodePortReadyToFirstRequestMs] = [medianMs, nodePortMs];
     const requests = Number(/(\d+) requests in/.exec(summary)?.[1]);
     const seen = `${failed} of ${requests} failed; from ready to the first request ${medianMs} ms, and ${proxy}`;
     return expect(failed === 0 && requests > 1_000 && medianMs < Infinity, seen);
@@ -129,7 +131,7 @@ const abruptRollouts: Check = {
     const unopened = made.filter(({ outcome, handshakeMs }) => outcome === "timeout" && handshakeMs === null).length;
     const broken = made.length - countOf(made, "answered") - refused - unopened;
     const { size } = membersIn(made);
-    figures.rolloutRefusals = refused;
+    [figures.rolloutRefusals, figures.rolloutBroken, figures.rolloutConnections] = [refused, broken, made.length];
     return expect(
       refused === 0 && unopened === 0 && made.length > 1_000 && size > ABRUPT_UPDATES,
       `${made.length} connections to ${size} pods: ${refused} refused, ${unopened} did not open, ${broken} broke`,
