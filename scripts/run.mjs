@@ -28,7 +28,7 @@ const PROGRAMS = {
 const BENCHMARKS = readdirSync(join(root, "test", "bench")).flatMap((file) => /^([a-z]+)\.ts$/.exec(file)?.[1] ?? []);
 const BENCH_USAGE = `Usage: npm run bench -- NAME [options]
 
-Without options, a benchmark measures what its goals are about; test/bench/README.md describes each.
+test/bench/README.md describes each benchmark. "report" runs all, and prints the tables of the manual.
 \`npm run bench -- NAME --help\` lists its options, once a first run or \`npm run build\` has installed the packages.
 
 Benchmarks: ${BENCHMARKS.sort().join(", ")}
@@ -64,7 +64,7 @@ function bench([name = "", ...args]) {
     const hasPackages = existsSync(join(root, "node_modules", "rolldown"));
     return isKnown && hasPackages ? execute({ main: `test/bench/${name}.ts` }, ["--help"]) : print(BENCH_USAGE);
   }
-  if (isKnown) return launch({ main: `dist/test/bench/${name}.js` }, args);
+  if (isKnown) return launch({ main: `dist/test/bench/${name}.js`, cwd: name === "report" ? root : undefined }, args);
   return refuse(`${name === "" ? "name a benchmark" : `there is no benchmark "${name}"`}: ${BENCHMARKS.join(", ")}`);
 }
 
