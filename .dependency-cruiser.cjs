@@ -8,6 +8,9 @@
 const pure =
   "^(lib/(core|packet|dataplane|objects)|manager/raft/core|manager/state|mux/dataplane|mux/fairness|mux/hosts|mux/peers|agent/dataplane)/|^agent/health/monitor\\.ts$";
 
+/** Folders of lib/ on which every process is built. */
+const runtime = "runtime|rpc|tls|identity|settings|control|projection";
+
 module.exports = {
   forbidden: [
     {
@@ -94,7 +97,7 @@ module.exports = {
     {
       name: "runtime-knows-no-role",
       severity: "error",
-      from: { path: "^lib/runtime/" },
+      from: { path: `^lib/(${runtime})/` },
       to: { path: "^(manager|mux|agent|lib/client|cli|sandbox|test)/" },
     },
     {
@@ -191,18 +194,18 @@ module.exports = {
       comment: "Wire types are converted once, where messages arrive.",
       severity: "error",
       from: {
-        pathNot: "^(lib/(runtime|client|documents|enrolment)|cli|test|proto)/|/(api|control|transport|projection)/",
+        pathNot: `^(lib/(${runtime}|client|documents|enrolment)|cli|test|proto)/|/(api|control|transport|projection)/`,
       },
       to: { path: "^proto/gen/" },
     },
     {
       name: "sockets-and-databases-in-the-shell",
       comment:
-        "Only lib/runtime/ and entry points open sockets, files and databases; a launcher and the commands of probes start processes; TLS of probes runs over two streams of bytes.",
+        "Only lib/runtime/, the libraries beside it and entry points open sockets, files and databases; a launcher and the commands of probes start processes; TLS of probes runs over two streams of bytes.",
       severity: "error",
       from: {
         pathNot:
-          "^(lib/runtime|lib/linux|(agent|mux)/kernel|mux/routing/bfd|cli|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^sandbox/launcher|^agent/health/(tls-session|commands)\\.ts$|^kubernetes/(api/(https-api|token-file)\\.ts$|migrate/sources\\.ts$|pods/)",
+          "^(lib/(runtime|rpc|tls|identity|settings|linux)|(agent|mux)/kernel|mux/routing/bfd|cli|test)/|(^|/)main\\.ts$|^manager/run\\.ts$|^sandbox/launcher|^agent/health/(tls-session|commands)\\.ts$|^kubernetes/(api/(https-api|token-file)\\.ts$|migrate/sources\\.ts$|pods/)",
       },
       to: {
         path: "^(node:)?(net|dgram|tls|http|https|http2|child_process|worker_threads|cluster|fs|fs/promises)$|^node_modules/(level|classic-level|memory-level|@grpc/reflection|grpc-health-check)/",

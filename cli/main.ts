@@ -5,7 +5,7 @@ import { createReadStream } from "node:fs";
 import { mkdir, readdir, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { decodeFileText } from "../lib/core/file-text.js";
-import { SERVER_FOLDER } from "../lib/runtime/node/enrolment/server-folder.js";
+import { SERVER_FOLDER } from "../lib/identity/server-folder.js";
 import { createNodeEnv } from "../lib/runtime/node/env.js";
 import { nodeServiceClient } from "../lib/runtime/node/service-client.js";
 import { writeAtomically } from "../lib/runtime/node/write-atomically.js";

@@ -1,7 +1,7 @@
 /** Settings of the controller. docs/reference/kubernetes.md explains them. */
 import { z } from "zod";
 import { isPrefix } from "../lib/core/prefix.js";
-import { managerAddresses, processFields, processName } from "../lib/runtime/setting-parts.js";
+import { managerAddresses, processFields, processName } from "../lib/settings/setting-parts.js";
 import { BACKEND_KINDS } from "./translate/backends.js";
 
 const LABEL = "[a-z0-9]([a-z0-9-]*[a-z0-9])?";

@@ -11,7 +11,7 @@ import type { LogIndex } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { SERVER_ADDRESSES_MAX } from "../../lib/core/backend.js";
 import { comparePositions, type Position } from "../../lib/dataplane/projection-receiver.js";
-import type { DualStream } from "../../lib/runtime/dual-stream.js";
+import type { DualStream } from "../../lib/control/dual-stream.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { isServer } from "../config.js";

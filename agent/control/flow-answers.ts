@@ -4,7 +4,7 @@ import { pick } from "../../lib/core/present.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
 import type { FlowSide, HostFlow } from "../dataplane/records/flow-record.js";
 import type { FlowFilter, FoundFlows } from "../dataplane/records/flow-search.js";
-import { FLOW_END_CODES } from "../../lib/runtime/flow-end-codes.js";
+import { FLOW_END_CODES } from "../../lib/control/flow-end-codes.js";
 
 type Query = ananta.v1.FlowQuery;
 type WireTuple = ananta.v1.FiveTuple;

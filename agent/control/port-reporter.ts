@@ -6,7 +6,7 @@
 import type { VipId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { ReplicaStream } from "../../lib/control/dual-stream.js";
 import type { Env } from "../../lib/runtime/env.js";
 import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
 import type { PortUse } from "../dataplane/snat/port-summaries.js";

@@ -3,7 +3,7 @@ import { formatIpv4 } from "../../lib/core/address.js";
 import type { Ipv4 } from "../../lib/core/brands.js";
 import { type Counts, countsOf } from "../../lib/dataplane/traffic-counts.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
-import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../lib/runtime/traffic-order.js";
+import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../lib/control/traffic-order.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { FinishWindow, VipTraffic } from "../dataplane/records/vip-traffic.js";
 

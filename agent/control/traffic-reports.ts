@@ -2,7 +2,7 @@
 import type { DipId } from "../../lib/core/brands.js";
 import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { ReplicaStream } from "../../lib/control/dual-stream.js";
 import type { Env } from "../../lib/runtime/env.js";
 
 /** Maximum number of backends that the protocol allows. */

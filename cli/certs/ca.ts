@@ -10,7 +10,7 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { AnantaError, orNull } from "../../lib/core/errors.js";
 import { readIfPresent, writePrivate } from "./files.js";
-import { issueCa, type Issued, type Lifetime } from "../../lib/runtime/node/tls/issue.js";
+import { issueCa, type Issued, type Lifetime } from "../../lib/tls/issue.js";
 
 export const CA_CERTIFICATES = "ca.crt";
 export const CA_KEY = "ca.key";

@@ -4,7 +4,7 @@ import { readdir, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import { identityPath, parseIdentity, type Identity } from "../../lib/core/identity.js";
-import { nameInOneLine } from "../../lib/runtime/node/tls/certificates.js";
+import { nameInOneLine } from "../../lib/tls/certificates.js";
 import { WARNING_PART } from "../status/certificate-expiry.js";
 import { CA_CERTIFICATES, CA_KEY, caId, certificatesIn, matches, trustDomainOf } from "./ca.js";
 import { failed, readIfPresent } from "./files.js";

@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { CA_CERTIFICATES, certificatesIn } from "./ca.js";
 import { readIfPresent, writePrivate } from "./files.js";
 import { hostsOf } from "./inspect.js";
-import type { Issued } from "../../lib/runtime/node/tls/issue.js";
+import type { Issued } from "../../lib/tls/issue.js";
 
 const CERTIFICATE = "node.crt";
 const KEY = "node.key";

@@ -5,7 +5,7 @@ import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { listed } from "../../lib/core/listed.js";
 import { sleep } from "../../lib/runtime/env.js";
-import { requireServerFile, SERVER_FILES, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { requireServerFile, SERVER_FILES, SERVER_FOLDER } from "../../lib/identity/server-folder.js";
 import { namesBehind, rotationProblems, siteKeys, type SiteKeys } from "../certs/site-keys.js";
 import type { Context } from "../context.js";
 import { parseDuration } from "../terminal/durations.js";

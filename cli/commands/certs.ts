@@ -116,7 +116,7 @@ async function create(
   checkIdentity(name, options.trustDomain ?? TRUST_DOMAIN);
   const days = parseDays(options.days);
   const { readCa, trustDomainFor } = await import("../certs/ca.js");
-  const { issueCertificate } = await import("../../lib/runtime/node/tls/issue.js");
+  const { issueCertificate } = await import("../../lib/tls/issue.js");
   const { hostsIn, writeServerFolder } = await import("../certs/server-folder.js");
   const issuer = await readCa(ca);
   const trustDomain = trustDomainFor(ca, issuer, options.trustDomain);

@@ -4,7 +4,7 @@ import { cp, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import { readSettings } from "../../lib/runtime/settings.js";
+import { readSettings } from "../../lib/settings/settings.js";
 import { configOf, managerSettings } from "../../manager/settings.js";
 import { readStoredLog, type StoredLog } from "../../manager/stored-log.js";
 import { failed } from "../certs/files.js";

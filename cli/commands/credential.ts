@@ -2,8 +2,8 @@
 import { Command } from "commander";
 import { servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { newKey, proofOf } from "../../lib/runtime/key-proof.js";
-import { credentialText } from "../../lib/runtime/node/tls/credential-file.js";
+import { newKey, proofOf } from "../../lib/tls/key-proof.js";
+import { credentialText } from "../../lib/tls/credential-file.js";
 import { readIfPresent, writePrivate } from "../certs/files.js";
 import { siteKeys } from "../certs/site-keys.js";
 import type { Context } from "../context.js";

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { writeSnapshotFile, type SnapshotFileFacts } from "../../manager/raft/index.js";
 import { readStoppedReplica } from "../../manager/stopped-replica.js";
 import { configOf, managerSettings, type ManagerSettings } from "../../manager/settings.js";
-import { readSettings } from "../../lib/runtime/settings.js";
+import { readSettings } from "../../lib/settings/settings.js";
 import { backupName, removeOldBackups } from "../snapshot/backups.js";
 import type { Context } from "../context.js";
 import { restoreReplica, snapshotFacts } from "../snapshot/restore-replica.js";

@@ -3,7 +3,7 @@ import type { Connection } from "./connections.js";
 import { formatEnd } from "./five-tuple.js";
 import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
 import { returnText, secondsText } from "./verdict.js";
-import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
+import { FlowEnd } from "../../lib/control/flow-end-codes.js";
 
 export interface FlowEvent {
   readonly atMs: number;

@@ -3,7 +3,7 @@ import { ananta } from "../../proto/gen/wire.js";
 import { pick } from "../../lib/core/present.js";
 import { type Flow, formatEnd, formatFlow } from "./five-tuple.js";
 import { timeText } from "../terminal/times.js";
-import { FlowEnd, flowEndOf } from "../../lib/runtime/flow-end-codes.js";
+import { FlowEnd, flowEndOf } from "../../lib/control/flow-end-codes.js";
 
 export interface SideRecord {
   readonly packets: number;

@@ -4,7 +4,7 @@
  * missing answer.
  */
 import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
-import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
+import { FlowEnd } from "../../lib/control/flow-end-codes.js";
 
 /**
  * - `open`, `closed`: no fault

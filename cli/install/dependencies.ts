@@ -1,6 +1,6 @@
 /** The dependencies of the commands in this folder, and their common checks. */
 import { AnantaError } from "../../lib/core/errors.js";
-import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import type { ServerRecord } from "../../lib/identity/server-folder.js";
 import type { Role } from "../site/site-schema.js";
 import type { LocalServer } from "./local-server.js";
 import type { Processes } from "./processes.js";

@@ -1,8 +1,8 @@
 /** Defaults of the command line on a server that has joined a site: its Managers, and its operator certificate. */
 import { existsSync } from "node:fs";
 import { AnantaError } from "../../lib/core/errors.js";
-import { changedAddress } from "../../lib/runtime/node/enrolment/changed-address.js";
-import { identitySettings, knownManagers, readServer } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { changedAddress } from "../../lib/identity/changed-address.js";
+import { identitySettings, knownManagers, readServer } from "../../lib/identity/server-folder.js";
 import type { JoinedServer } from "../terminal/shell.js";
 
 /** Returns null if this server has not joined. Throws FAILED_PRECONDITION for a user who may not read the folder. */

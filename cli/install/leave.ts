@@ -7,7 +7,7 @@
  */
 import { basename, dirname } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
-import { roleFolderOf, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { roleFolderOf, SERVER_FOLDER } from "../../lib/identity/server-folder.js";
 import { cleanUpLines } from "../objects/memberships.js";
 import { type Role, ROLES } from "../site/site-schema.js";
 import { survivalText } from "../status/survival.js";

@@ -18,7 +18,7 @@ import { HostNetwork } from "../../lib/linux/network/host-network.js";
 import { inspectServer, readUplink } from "../../lib/linux/server-process.js";
 import { ifAbsent } from "../../lib/runtime/node/file-errors.js";
 import { syncFolder, writeAtomically } from "../../lib/runtime/node/write-atomically.js";
-import { readText } from "../../lib/runtime/settings.js";
+import { readText } from "../../lib/settings/settings.js";
 import { configOf as managerConfigOf, managerSettings } from "../../manager/settings.js";
 import { serverUse as muxUse } from "../../mux/server-check.js";
 import { configOf as muxConfigOf, muxSettings } from "../../mux/settings.js";

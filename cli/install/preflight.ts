@@ -6,7 +6,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { sentence } from "../../lib/linux/check/finding.js";
 import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
-import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { SERVER_FOLDER, type ServerRecord } from "../../lib/identity/server-folder.js";
 import { API_PORT, RAFT_PORT, ROLE_FACTS } from "../site/process-settings.js";
 import { ROLES } from "../site/site-schema.js";
 import { UsageError } from "../terminal/exit-codes.js";

@@ -2,7 +2,7 @@
 import { basename } from "node:path";
 import { AnantaError } from "../../lib/core/errors.js";
 import { type Clock, sleep } from "../../lib/runtime/env.js";
-import { isKeyedRole } from "../../lib/runtime/role-keys.js";
+import { isKeyedRole } from "../../lib/tls/role-keys.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { RenderedFile } from "../site/render.js";
 import { type Role, ROLES } from "../site/site-schema.js";

@@ -10,8 +10,8 @@
  */
 import type { Survey } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
-import { readSettings } from "../../lib/runtime/settings.js";
+import type { ServerRecord } from "../../lib/identity/server-folder.js";
+import { readSettings } from "../../lib/settings/settings.js";
 import { type ManagerSettings, managerSettings } from "../../manager/settings.js";
 import { SUPERSEDED_FILE } from "../../manager/stopped-replica.js";
 import { cleanUpLines } from "../objects/memberships.js";

@@ -1,7 +1,7 @@
 /** `restart`: restarts a server's processes with the installed build, while the other servers carry the traffic. */
 import { AnantaError } from "../../lib/core/errors.js";
-import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
-import { readSettings } from "../../lib/runtime/settings.js";
+import type { ServerRecord } from "../../lib/identity/server-folder.js";
+import { readSettings } from "../../lib/settings/settings.js";
 import { ROLE_FACTS } from "../site/process-settings.js";
 import type { Role } from "../site/site-schema.js";
 import { drainIfSpare } from "./host-drain.js";

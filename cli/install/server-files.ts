@@ -5,10 +5,10 @@ import {
   roleFolderOf,
   SERVER_FOLDER,
   type ServerRecord,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
+} from "../../lib/identity/server-folder.js";
 import { CONTROL_CHARACTER } from "../../lib/core/quoting.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
-import { isKeyedRole } from "../../lib/runtime/role-keys.js";
+import { isKeyedRole } from "../../lib/tls/role-keys.js";
 import { ROLE_FACTS, settingsOf } from "../site/process-settings.js";
 import { type RenderedFile, serverFiles } from "../site/render.js";
 import { type Role, ROLES, type Server, type Settings, type Site, siteSchema } from "../site/site-schema.js";

@@ -7,7 +7,7 @@
  */
 import { z } from "zod";
 import { AnantaError, orNull } from "../../lib/core/errors.js";
-import { ipAddress, processName } from "../../lib/runtime/setting-parts.js";
+import { ipAddress, processName } from "../../lib/settings/setting-parts.js";
 import { ROLES } from "../site/site-schema.js";
 import type { LocalServer } from "./local-server.js";
 

@@ -2,7 +2,7 @@
 import { operator, servers } from "../../lib/client/methods.js";
 import { Client, type Survey } from "../../lib/client/client.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
-import { roleFolders, syncFolders, writeRoleFolders } from "../../lib/runtime/node/enrolment/role-folders.js";
+import { roleFolders, syncFolders, writeRoleFolders } from "../../lib/identity/role-folders.js";
 import {
   amendServer,
   identitySettings,
@@ -12,7 +12,7 @@ import {
   rememberedLevel,
   SERVER_FOLDER,
   type ServerRecord,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
+} from "../../lib/identity/server-folder.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
 import { foundSite, joinSite, leaveSite, registerFounder, separateKeys } from "../../lib/enrolment/enrol.js";
 import { createToken } from "../../lib/enrolment/tokens.js";

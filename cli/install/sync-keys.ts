@@ -11,8 +11,8 @@
  */
 import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
-import type { ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
-import { isKeyedRole } from "../../lib/runtime/role-keys.js";
+import type { ServerRecord } from "../../lib/identity/server-folder.js";
+import { isKeyedRole } from "../../lib/tls/role-keys.js";
 import { EXIT, type ExitCode } from "../terminal/exit-codes.js";
 import { performRestart, planRestart } from "./restart.js";
 import { processesOf } from "./server-files.js";

@@ -10,7 +10,7 @@ import { objectHeader, objectRow } from "./object-columns.js";
 import { isStructured, serialize } from "../terminal/output.js";
 import type { ObjectType } from "./resource-types.js";
 import { createTable, type Cell } from "../terminal/table.js";
-import { withFields } from "../../lib/runtime/message.js";
+import { withFields } from "../../lib/rpc/message.js";
 import { metadataOf, statusOf } from "../../lib/client/message-parts.js";
 
 export interface WatchRequest {

@@ -1,7 +1,7 @@
 /** Diagnoses test connections that no member accepted. Hosts return the SYNs to the MUX, so clients time out. */
 import type { Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
-import { FlowEnd } from "../../lib/runtime/flow-end-codes.js";
+import { FlowEnd } from "../../lib/control/flow-end-codes.js";
 import { connectionsOf } from "../flows/connections.js";
 import { type FlowRecord, recordOf, wasReturned } from "../flows/record.js";
 import type { ServiceFacts } from "./facts.js";

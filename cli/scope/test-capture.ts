@@ -12,7 +12,7 @@ import { withoutData } from "../captures/without-data.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
 import type { Context } from "../context.js";
 import type { Service } from "./test-connections.js";
-import { withFields } from "../../lib/runtime/message.js";
+import { withFields } from "../../lib/rpc/message.js";
 
 /** Number of bytes that hold all headers, with those of the tunnel. */
 const HEADER_BYTES = "128";

@@ -11,7 +11,7 @@
  * Equal sites give equal files, byte for byte.
  */
 import { fieldOf, isMapping } from "../../lib/objects/unchecked.js";
-import { roleFolderOf, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { roleFolderOf, SERVER_FOLDER } from "../../lib/identity/server-folder.js";
 import { certificatesOf, managerAddresses, ROLE_FACTS, settingsOf } from "./process-settings.js";
 import type { Role, Server, Settings, Site } from "./site-schema.js";
 import { backupTimer, backupUnit, serviceUnit } from "./systemd-units.js";

@@ -15,7 +15,7 @@ import {
   shortText,
 } from "../../lib/documents/schema-values.js";
 import { show } from "../../lib/objects/problems.js";
-import { TLS_MODES } from "../../lib/runtime/node/tls/settings.js";
+import { TLS_MODES } from "../../lib/tls/settings.js";
 
 export const ROLES = ["manager", "mux", "host"] as const;
 export type Role = (typeof ROLES)[number];

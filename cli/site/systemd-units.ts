@@ -9,8 +9,8 @@ import {
   roleFolderOf,
   SERVER_FILES,
   SERVER_FOLDER,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
-import { isKeyedRole } from "../../lib/runtime/role-keys.js";
+} from "../../lib/identity/server-folder.js";
+import { isKeyedRole } from "../../lib/tls/role-keys.js";
 import { EXIT_FINAL } from "../../lib/runtime/supervisor.js";
 import { MUX_CAPABILITIES } from "../../mux/server-check.js";
 import { EXIT } from "../terminal/exit-codes.js";

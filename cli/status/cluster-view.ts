@@ -13,7 +13,7 @@ import { hostProblems } from "./host-problems.js";
 import { replicaProblems } from "./replica-problems.js";
 import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./cluster-rows.js";
 import { formatDuration } from "../terminal/durations.js";
-import { withFields } from "../../lib/runtime/message.js";
+import { withFields } from "../../lib/rpc/message.js";
 
 /** Age in ms at which a renewal counts as late. A MUX renews every 200 ms; this is half of the usual lease. */
 const RENEWAL_LATE_MS = 1_000;

@@ -2,7 +2,7 @@
 import type { Env, Network } from "../../lib/runtime/env.js";
 import type { Visitor } from "../../sandbox/visitor.js";
 import type { ServiceClient } from "../../lib/runtime/service-client.js";
-import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
+import type { TlsSettings } from "../../lib/tls/settings.js";
 
 /** Reason of `Shell.interrupted` when output can no longer be written, such as after `ananta get vips -w | head`. */
 export const OUTPUT_LOST = "output lost";

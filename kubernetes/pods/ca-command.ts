@@ -3,7 +3,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import { listed } from "../../lib/core/listed.js";
 import type { Clock } from "../../lib/runtime/env.js";
-import { factsOf } from "../../lib/runtime/node/tls/ca.js";
+import { factsOf } from "../../lib/tls/ca.js";
 import { sleep } from "../../lib/client/watch.js";
 import { CA_SECRET } from "./cluster-ca.js";
 import { COMPONENT, type Namespace } from "./namespace.js";

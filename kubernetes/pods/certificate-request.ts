@@ -3,7 +3,7 @@
  * CertificateSigningRequest that the keeper answers.
  */
 import { createPrivateKey, createPublicKey, webcrypto } from "node:crypto";
-import { Pkcs10CertificateRequestGenerator } from "../../lib/runtime/node/tls/x509.js";
+import { Pkcs10CertificateRequestGenerator } from "../../lib/tls/x509.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { KubernetesApi } from "../api/api.js";
 import type { Resource } from "../api/reflector.js";

@@ -4,7 +4,7 @@ import { type ApiObject, type ObjectClient, operator } from "../../lib/client/in
 import { AnantaError } from "../../lib/core/errors.js";
 import { FEATURE_LEVEL_MAX } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
-import { processName } from "../../lib/runtime/setting-parts.js";
+import { processName } from "../../lib/settings/setting-parts.js";
 import { isRefusal } from "../reconcile/batches.js";
 import { serverNameOf } from "./identities.js";
 import { rangesFor } from "./pool-ranges.js";

@@ -7,8 +7,8 @@
  */
 import { isEqual } from "../../lib/core/equal.js";
 import type { Identity } from "../../lib/core/identity.js";
-import { factsOf, makeCa, signWith } from "../../lib/runtime/node/tls/ca.js";
-import type { Issued } from "../../lib/runtime/node/tls/issue.js";
+import { factsOf, makeCa, signWith } from "../../lib/tls/ca.js";
+import type { Issued } from "../../lib/tls/issue.js";
 import { messageOf } from "../api/api.js";
 import { Reflector, type Resource, runAll } from "../api/reflector.js";
 import type { ControllerEnv } from "../pause.js";

@@ -5,16 +5,16 @@ import { join } from "node:path";
 import { type JoinOptions, joinSite, leaveSite, trustPin } from "../../lib/enrolment/enrol.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
-import { newKey } from "../../lib/runtime/key-proof.js";
+import { newKey } from "../../lib/tls/key-proof.js";
 import { fail } from "../../lib/runtime/lifecycle.js";
 import {
   identitySettings,
   readServer,
   SERVER_FILES,
   writeServerFile,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
+} from "../../lib/identity/server-folder.js";
 import { ifAbsent } from "../../lib/runtime/node/file-errors.js";
-import { setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
+import { setPeerRule } from "../../lib/tls/peer-rule.js";
 import type { ControllerEnv } from "../pause.js";
 import { siteOperatorAsIssuer } from "./certificate-request.js";
 import { IDENTITY_FOLDER, serverNameOf, signerOf } from "./identities.js";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { z } from "zod";
 import { AnantaError } from "../../lib/core/errors.js";
 import { fail } from "../../lib/runtime/lifecycle.js";
-import { managerAddresses, processName } from "../../lib/runtime/setting-parts.js";
+import { managerAddresses, processName } from "../../lib/settings/setting-parts.js";
 import { controllerSettings } from "../settings.js";
 import { nodeIdOf, type Part, serverNameOf } from "./identities.js";
 import { hasDisk, openDisk } from "./managers/disk.js";

@@ -7,11 +7,11 @@
  * (P4) A process belongs to one site. If the keeper publishes another cluster id, the process exits and restarts.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { newKey } from "../../lib/runtime/key-proof.js";
-import { readServerFile, writeServerFile, writeServerJson } from "../../lib/runtime/node/enrolment/server-folder.js";
-import type { PeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
-import { checkRenewed, isDue, RenewalLoop } from "../../lib/runtime/node/tls/renewal-loop.js";
-import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
+import { newKey } from "../../lib/tls/key-proof.js";
+import { readServerFile, writeServerFile, writeServerJson } from "../../lib/identity/server-folder.js";
+import type { PeerRule } from "../../lib/tls/peer-rule.js";
+import { checkRenewed, isDue, RenewalLoop } from "../../lib/tls/renewal-loop.js";
+import { CERTIFICATE_FILES } from "../../lib/tls/settings.js";
 import { Reflector } from "../api/reflector.js";
 import { type ControllerEnv, pause, persist } from "../pause.js";
 import type { Issuer } from "./certificate-request.js";

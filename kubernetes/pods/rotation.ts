@@ -1,7 +1,7 @@
 /** The progress of a CA rotation, and its last step. All state is in the API server, so a new keeper can continue. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
-import { factsOf } from "../../lib/runtime/node/tls/ca.js";
+import { factsOf } from "../../lib/tls/ca.js";
 import type { ControllerEnv } from "../pause.js";
 import { COMPONENT, type Namespace } from "./namespace.js";
 import { hasEnded, type Nodes, type OwnPod } from "./resources.js";

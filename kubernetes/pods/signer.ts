@@ -2,9 +2,9 @@
  * Answers the CertificateSigningRequests of the site's pods (docs/internals/decisions/0118-certificates-of-pods.md).
  */
 import { createPublicKey } from "node:crypto";
-import { Pkcs10CertificateRequest } from "../../lib/runtime/node/tls/x509.js";
+import { Pkcs10CertificateRequest } from "../../lib/tls/x509.js";
 import { identityPath } from "../../lib/core/identity.js";
-import { factsOf } from "../../lib/runtime/node/tls/ca.js";
+import { factsOf } from "../../lib/tls/ca.js";
 import { CONFLICT, hasStatus, NOT_FOUND } from "../api/api.js";
 import { keyOf, Reflector } from "../api/reflector.js";
 import { type ControllerEnv, persist } from "../pause.js";

@@ -4,9 +4,9 @@
  */
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
-import { localityOf } from "../../lib/runtime/node/tls/ca.js";
-import { nameOf } from "../../lib/runtime/node/tls/certificates.js";
-import type { PeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
+import { localityOf } from "../../lib/tls/ca.js";
+import { nameOf } from "../../lib/tls/certificates.js";
+import type { PeerRule } from "../../lib/tls/peer-rule.js";
 
 export const TRUST_MAP = "ananta-trust";
 /** Annotation of a pod with the pin of the CA that has signed its last certificate. */

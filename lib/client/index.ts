@@ -16,15 +16,15 @@
 import { randomBytes } from "node:crypto";
 import type { Log } from "../runtime/env.js";
 import { nodeClock } from "../runtime/node/clock.js";
-import { GrpcNetwork } from "../runtime/node/grpc-network.js";
-import { openTls } from "../runtime/node/tls/certificate-store.js";
-import { clientTls, type TlsMode } from "../runtime/node/tls/settings.js";
+import { GrpcNetwork } from "../rpc/grpc-network.js";
+import { openTls } from "../tls/certificate-store.js";
+import { clientTls, type TlsMode } from "../tls/settings.js";
 import { checkEndpoints } from "./endpoints.js";
 import * as methods from "./methods.js";
 import { ObjectClient, type ObjectMethods } from "./object-client.js";
 
 export { AnantaError, type ErrorCode, type ErrorFacts } from "../core/errors.js";
-export { readCredential } from "../runtime/node/tls/credential-file.js";
+export { readCredential } from "../tls/credential-file.js";
 export type { Answer } from "./attempts.js";
 export type { CallOptions, Pages, ReplicaStatus, Survey } from "./client.js";
 export { cluster, snat } from "./methods.js";

@@ -3,7 +3,7 @@
  * camel case.
  */
 import { ananta } from "../../proto/gen/wire.js";
-import { callsOf } from "../runtime/method.js";
+import { callsOf } from "../rpc/method.js";
 
 /** Objects (VIPs, pools, tenants, security groups), MUXes, hosts and flows. */
 export const operator = callsOf(ananta.v1.OperatorService, ananta.v1);

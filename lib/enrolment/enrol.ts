@@ -12,9 +12,9 @@ import { AnantaError } from "../core/errors.js";
 import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../core/feature-level.js";
 import { checkRoles, parseToken, type ServerRole } from "../core/join-token.js";
 import type { Network } from "../runtime/env.js";
-import { newKey, pinOf, proofOf } from "../runtime/key-proof.js";
-import { LocalCa, trustDomainOf } from "../runtime/node/enrolment/local-ca.js";
-import { roleFolders } from "../runtime/node/enrolment/role-folders.js";
+import { newKey, pinOf, proofOf } from "../tls/key-proof.js";
+import { LocalCa, trustDomainOf } from "../identity/local-ca.js";
+import { roleFolders } from "../identity/role-folders.js";
 import {
   CERTIFICATE_SECONDS,
   identitySettings,
@@ -29,11 +29,11 @@ import {
   writeCertificates,
   writeServerFile,
   writeServerJson,
-} from "../runtime/node/enrolment/server-folder.js";
-import { isUntrusted, offeredCas, withSuccessor } from "../runtime/node/enrolment/site-trust.js";
+} from "../identity/server-folder.js";
+import { isUntrusted, offeredCas, withSuccessor } from "../identity/site-trust.js";
 import { createNodeEnv } from "../runtime/node/env.js";
-import { GrpcNetwork } from "../runtime/node/grpc-network.js";
-import { makeCa } from "../runtime/node/tls/ca.js";
+import { GrpcNetwork } from "../rpc/grpc-network.js";
+import { makeCa } from "../tls/ca.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import { API_PORT } from "./tokens.js";
 

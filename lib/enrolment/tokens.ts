@@ -4,7 +4,7 @@ import type { Client } from "../client/client.js";
 import { servers } from "../client/methods.js";
 import { AnantaError } from "../core/errors.js";
 import { type ServerRole, TOKEN_ID_BYTES, TOKEN_SECRET_BYTES, tokenText } from "../core/join-token.js";
-import { secretHashOf } from "../runtime/key-proof.js";
+import { secretHashOf } from "../tls/key-proof.js";
 
 /** Default port of the Managers' API. */
 export const API_PORT = 7_400;

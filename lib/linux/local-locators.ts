@@ -12,7 +12,7 @@ import { dirname } from "node:path";
 import { z } from "zod";
 import type { IpAddress } from "../core/brands.js";
 import { orNull } from "../core/errors.js";
-import { ipAddress } from "../runtime/setting-parts.js";
+import { ipAddress } from "../settings/setting-parts.js";
 import { serverBootId } from "./boot-id.js";
 import { getsockopt } from "./system.js";
 

@@ -3,11 +3,11 @@
  * settings, and the server's interface.
  */
 import { AnantaError } from "../core/errors.js";
-import { Renewal } from "../runtime/node/enrolment/renewal.js";
-import { knownManagers } from "../runtime/node/enrolment/server-folder.js";
+import { Renewal } from "../identity/renewal.js";
+import { knownManagers } from "../identity/server-folder.js";
 import { createNodeEnv, type NodeEnv } from "../runtime/node/env.js";
 import type { LogLevel } from "../runtime/node/log.js";
-import { mayListenBeyondLoopback, type TlsSettings } from "../runtime/node/tls/settings.js";
+import { mayListenBeyondLoopback, type TlsSettings } from "../tls/settings.js";
 import { printFindings, printRemoval, serverCommand } from "./check/command.js";
 import { loadServerProcess, type ServerProcess } from "./load.js";
 import type { Removal } from "./removal.js";

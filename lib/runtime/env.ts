@@ -11,8 +11,8 @@ import type { AnantaError } from "../core/errors.js";
 import type { IpAddress } from "../core/brands.js";
 import type { Identity } from "../core/identity.js";
 import type { Random } from "../core/random.js";
-import type { HttpHandler } from "./http.js";
-import type { ReportedManagers } from "./manager-list.js";
+import type { HttpHandler } from "../rpc/http.js";
+import type { ReportedManagers } from "../control/manager-list.js";
 
 export interface Env {
   readonly clock: Clock;

@@ -9,7 +9,7 @@ import type { Socket } from "node:net";
 import { orNull } from "../core/errors.js";
 import { checkListenAddress } from "./node/address.js";
 import { createHttpServer, listen } from "./node/listen.js";
-import { type Holding, MEGABYTE, MemoryLimit } from "./node/memory-limit.js";
+import { type Holding, MEGABYTE, MemoryLimit } from "../rpc/memory-limit.js";
 
 /** Limit of the total bytes of metrics responses that clients have requested but not yet read. */
 const UNREAD_BYTES_MAX = 64 * MEGABYTE;

@@ -11,7 +11,7 @@ import type { ChangeHistory } from "../history/change-history.js";
 import type { Change } from "../history/changes.js";
 import type { HistoryGap } from "../history/history-keys.js";
 import type { ReplicaView } from "../replica-view.js";
-import { callsOf } from "../../lib/runtime/method.js";
+import { callsOf } from "../../lib/rpc/method.js";
 import { askOtherReplicas } from "./other-replicas.js";
 
 type Response = ananta.v1.HistoryResponse;

@@ -1,6 +1,6 @@
 /** The methods of a replica's API with their message types, for calls to other replicas. `tables/` serves them. */
 import { ananta } from "../../proto/gen/wire.js";
-import { servedCallsOf } from "../../lib/runtime/method.js";
+import { servedCallsOf } from "../../lib/rpc/method.js";
 
 const v1 = ananta.v1;
 

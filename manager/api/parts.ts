@@ -1,6 +1,6 @@
 /** Parts of a replica that the handlers of its API use. */
 import type { CallContext, Method } from "../../lib/runtime/env.js";
-import type { RequestsOf, ServedCallsOf } from "../../lib/runtime/method.js";
+import type { RequestsOf, ServedCallsOf } from "../../lib/rpc/method.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaDns } from "../dns/replica-dns.js";
 import type { AgentStreams } from "../projection/agent-streams.js";

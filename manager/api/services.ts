@@ -7,7 +7,7 @@ import { assertNever } from "../../lib/core/assert.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Identity } from "../../lib/core/identity.js";
 import { bidi, type CallContext, type Handler, serverStream, unary } from "../../lib/runtime/env.js";
-import { DEFAULT_DEADLINE_MS, handlerError } from "../../lib/runtime/serving.js";
+import { DEFAULT_DEADLINE_MS, handlerError } from "../../lib/rpc/serving.js";
 import type { Guard } from "./access/guard.js";
 import { budget } from "./commit.js";
 import { operator } from "./methods.js";

@@ -7,7 +7,7 @@ import type { OwnershipHistory } from "../history/ownership-history.js";
 import { forecast, stockPoints } from "../history/stock-trend.js";
 import { checkAddress } from "../projection/address-wire.js";
 import { checkProtocol } from "../projection/range-wire.js";
-import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
+import { encodeBlock } from "../../lib/projection/range-block.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { SnatShare } from "../state/state-machine.js";
 import { FIRST_RANGE, PORTS_PER_RANGE, rangeOfPort, SNAT_PROTOCOLS } from "../state/snat/port-ranges.js";

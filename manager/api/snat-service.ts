@@ -9,7 +9,7 @@ import { checkName, mayMissIdentities, registration, tenantOf } from "../project
 import { isHex128 } from "../projection/identity.js";
 import { checkOrigin } from "../projection/origin.js";
 import { checkProtocol } from "../projection/range-wire.js";
-import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
+import { encodeBlock } from "../../lib/projection/range-block.js";
 import { checkPorts, releasedBlocks } from "../projection/snat-requests.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { Command } from "../state/commands/commands.js";

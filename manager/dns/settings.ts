@@ -1,7 +1,7 @@
 /** Setting `dns` of a Manager: the zones of its DNS server (docs/reference/dns.md). */
 import { z } from "zod";
-import { ipAddress } from "../../lib/runtime/setting-parts.js";
-import { type Checked, hostPort, integer } from "../../lib/runtime/settings.js";
+import { ipAddress } from "../../lib/settings/setting-parts.js";
+import { type Checked, hostPort, integer } from "../../lib/settings/settings.js";
 import { canonicalName, isWithin } from "../../lib/documents/dns-name.js";
 import type { DnsConfig, Zone } from "./zone.js";
 

@@ -8,7 +8,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { LEVEL_OF, needsLevel } from "../../lib/core/feature-level.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
-import { encodeBlock } from "../../lib/runtime/projection/range-block.js";
+import { encodeBlock } from "../../lib/projection/range-block.js";
 import type { ReplicaView } from "../replica-view.js";
 import type { SubmittedCommand } from "../state/commands/commands.js";
 import type { CommandResult } from "../state/commands/results.js";

@@ -1,7 +1,7 @@
 /** Checks port ranges and protocols of requests before they reach the log. */
 import { AnantaError } from "../../lib/core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import { RANGE_END, RANGE_MIN } from "../../lib/runtime/projection/range-block.js";
+import { RANGE_END, RANGE_MIN } from "../../lib/projection/range-block.js";
 import type { RangeBlock } from "../state/snat/port-ranges.js";
 import { checkAddress } from "./address-wire.js";
 

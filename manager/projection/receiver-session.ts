@@ -9,7 +9,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { MessageStream, Timer } from "../../lib/runtime/env.js";
-import type { WireUpdate } from "../../lib/runtime/projection/item-codec.js";
+import type { WireUpdate } from "../../lib/projection/item-codec.js";
 import type { ReplicaView } from "../replica-view.js";
 import { newEpoch } from "./identity.js";
 import { ManagerListChanges } from "./manager-list.js";

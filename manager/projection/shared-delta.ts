@@ -3,7 +3,7 @@
  * one at the same position gets the same object, which the transport then encodes only once.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
-import type { WireUpdate } from "../../lib/runtime/projection/item-codec.js";
+import type { WireUpdate } from "../../lib/projection/item-codec.js";
 
 /** Range of the log that a delta covers. */
 interface Covered {

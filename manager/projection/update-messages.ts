@@ -3,7 +3,7 @@ import type { LogIndex } from "../../lib/core/brands.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { ItemChange } from "../../lib/dataplane/projection-receiver.js";
-import type { ItemCodec, WireUpdate } from "../../lib/runtime/projection/item-codec.js";
+import type { ItemCodec, WireUpdate } from "../../lib/projection/item-codec.js";
 import { itemBytes } from "../state/views/item-bytes.js";
 
 /** Changes of several log entries together. Of changes with the same key the last one counts. */

@@ -1,7 +1,7 @@
 /** Certificate authority of a site that `ananta init` has founded. Every Manager has its key (decision 100). */
 import type { Identity } from "../../lib/core/identity.js";
 import type { ServerRole } from "../../lib/core/join-token.js";
-import type { KeyProof } from "../../lib/runtime/key-proof.js";
+import type { KeyProof } from "../../lib/tls/key-proof.js";
 import type { Rotation, Server } from "../state/servers/server-table.js";
 
 type Subject = Pick<Server, "name" | "roles" | "nodeId" | "publicKey"> & { readonly address: string };

@@ -1,6 +1,6 @@
 /** Reports the counters and the networks of this MUX to the Managers, over the active stream. */
 import { isEqual } from "../../lib/core/equal.js";
-import type { ReplicaStream } from "../../lib/runtime/dual-stream.js";
+import type { ReplicaStream } from "../../lib/control/dual-stream.js";
 import type { Env, Timer } from "../../lib/runtime/env.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { RouteAnnouncer } from "../routing/route-announcer.js";

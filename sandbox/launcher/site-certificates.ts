@@ -5,10 +5,10 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { CA_CERTIFICATES, createCa, readCa } from "../../cli/certs/ca.js";
-import { issueCertificate } from "../../lib/runtime/node/tls/issue.js";
+import { issueCertificate } from "../../lib/tls/issue.js";
 import { writeServerFolder } from "../../cli/certs/server-folder.js";
 import type { Identity, Role } from "../../lib/core/identity.js";
-import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
+import { CERTIFICATE_FILES } from "../../lib/tls/settings.js";
 import type { SitePlan } from "../site.js";
 
 const TRUST_DOMAIN = "embedded";

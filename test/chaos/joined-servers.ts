@@ -22,10 +22,10 @@ import {
   readServer,
   requireServerFile,
   type ServerRecord,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
+} from "../../lib/identity/server-folder.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
-import { generationOf } from "../../lib/runtime/node/tls/ca.js";
-import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
+import { generationOf } from "../../lib/tls/ca.js";
+import type { TlsSettings } from "../../lib/tls/settings.js";
 import { ManagerApi } from "../../sandbox/control/manager-api.js";
 import type { EmbeddedSite } from "../../sandbox/embedded-site.js";
 import type { DataFolder } from "../../sandbox/launcher/data-folder.js";

@@ -17,7 +17,7 @@ import type { Survey } from "../../lib/client/client.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Finding } from "../../lib/linux/check/finding.js";
-import { SERVER_FOLDER, type ServerRecord } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { SERVER_FOLDER, type ServerRecord } from "../../lib/identity/server-folder.js";
 import type { SnapshotFileFacts } from "../../manager/raft/index.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";

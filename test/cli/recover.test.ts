@@ -1,7 +1,7 @@
 /** `recover`, `readdress`, switched-off units and open metrics, on a simulated server. */
 import { describe, expect, test } from "vitest";
 import { AnantaError } from "../../lib/core/errors.js";
-import { changedAddress } from "../../lib/runtime/node/enrolment/changed-address.js";
+import { changedAddress } from "../../lib/identity/changed-address.js";
 import { FakeServer, link, SILENT, surveysOf } from "./fake-server.js";
 
 const UNITS = "/etc/systemd/system";

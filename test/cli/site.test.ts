@@ -8,7 +8,7 @@ import { parse } from "yaml";
 import { agentSettings } from "../../agent/settings.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
-import { readSettings } from "../../lib/runtime/settings.js";
+import { readSettings } from "../../lib/settings/settings.js";
 import { anantaAlone, type Run } from "../site/desk.js";
 import { CLUSTER_ID, SITE_FILE } from "./site-file.js";
 

@@ -8,9 +8,9 @@ import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { viewUpdate } from "../../manager/projection/update-messages.js";
 import { MESSAGES } from "../../proto/gen/shapes.js";
 import { ananta } from "../../proto/gen/wire.js";
-import { HOST_ITEMS as CODEC } from "../../lib/runtime/projection/host-item-codec.js";
-import type { ItemCodec } from "../../lib/runtime/projection/item-codec.js";
-import { MUX_ITEMS } from "../../lib/runtime/projection/mux-item-codec.js";
+import { HOST_ITEMS as CODEC } from "../../lib/projection/host-item-codec.js";
+import type { ItemCodec } from "../../lib/projection/item-codec.js";
+import { MUX_ITEMS } from "../../lib/projection/mux-item-codec.js";
 import { decoded } from "../kit/decoded.js";
 import { HOST_SAMPLES, MUX_SAMPLES } from "./item-samples.js";
 

@@ -7,9 +7,9 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { foundSite } from "../../lib/enrolment/enrol.js";
 import { joinNetwork } from "../../sandbox/visitor.js";
 import { nodeId } from "../../lib/core/brands.js";
-import { identitySettings, SERVER_FOLDER } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { identitySettings, SERVER_FOLDER } from "../../lib/identity/server-folder.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
-import type { TlsSettings } from "../../lib/runtime/node/tls/settings.js";
+import type { TlsSettings } from "../../lib/tls/settings.js";
 import { managerConfig } from "../../manager/config.js";
 import { createManager } from "../../manager/manager.js";
 import { freePortBlock } from "../bench/measure/ports.js";

@@ -8,16 +8,16 @@ import { joinedServer } from "../../cli/install/joined-server.js";
 import { enrolment, operator, servers } from "../../lib/client/methods.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
-import { LocalCa } from "../../lib/runtime/node/enrolment/local-ca.js";
-import { watchRemoval } from "../../lib/runtime/node/enrolment/removal-watch.js";
+import { LocalCa } from "../../lib/identity/local-ca.js";
+import { watchRemoval } from "../../lib/identity/removal-watch.js";
 import {
   identitySettings,
   knownManagers,
   readServer,
   writeCertificates,
-} from "../../lib/runtime/node/enrolment/server-folder.js";
+} from "../../lib/identity/server-folder.js";
 import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
-import { GrpcNetwork } from "../../lib/runtime/node/grpc-network.js";
+import { GrpcNetwork } from "../../lib/rpc/grpc-network.js";
 import { silentLog } from "../kit/silent-log.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { provokeAll } from "../manager/messages/document.js";

@@ -6,7 +6,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterAll, expect } from "vitest";
-import { identitySettings, readServer, roleFolderOf } from "../../lib/runtime/node/enrolment/server-folder.js";
+import { identitySettings, readServer, roleFolderOf } from "../../lib/identity/server-folder.js";
 import { eventually } from "../kit/until.js";
 
 export const ROOT = resolve(import.meta.dirname, "../..");

@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { connect, operator, readCredential } from "../../lib/client/index.js";
 import { foundSite, joinSite, leaveSite, registerFounder } from "../../lib/enrolment/enrol.js";
-import { epochAt } from "../../lib/runtime/node/enrolment/renewal.js";
+import { epochAt } from "../../lib/identity/renewal.js";
 import { createNodeEnv } from "../../lib/runtime/node/env.js";
-import { generationOf } from "../../lib/runtime/node/tls/ca.js";
+import { generationOf } from "../../lib/tls/ca.js";
 import { DEADLINE_MS, eventually } from "../kit/until.js";
 import { joinedServers } from "./joined-servers.js";
 

@@ -3,7 +3,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Random } from "../../lib/core/random.js";
 import { BACKOFF } from "../../lib/core/retry.js";
 import type { Channel, ConnectOptions, MessageStream, Method, SubscribedStream } from "../../lib/runtime/env.js";
-import { decodeMessage, encodeMessage } from "../../lib/runtime/serving.js";
+import { decodeMessage, encodeMessage } from "../../lib/rpc/serving.js";
 import {
   CLIENT,
   type Connection,

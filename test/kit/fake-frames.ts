@@ -2,7 +2,7 @@
 import { AnantaError, type ErrorCode, type ErrorFacts } from "../../lib/core/errors.js";
 import type { Identity } from "../../lib/core/identity.js";
 import type { MessageStream, StreamListener } from "../../lib/runtime/env.js";
-import { StreamInbox } from "../../lib/runtime/stream-inbox.js";
+import { StreamInbox } from "../../lib/rpc/stream-inbox.js";
 import type { ScheduledEvent } from "./virtual-clock.js";
 import type { VirtualProcess } from "./virtual-process.js";
 

@@ -2,7 +2,7 @@
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Identity } from "../../lib/core/identity.js";
 import type { Handler, Log, ServedStream, Server } from "../../lib/runtime/env.js";
-import type { HttpHandler } from "../../lib/runtime/http.js";
+import type { HttpHandler } from "../../lib/rpc/http.js";
 import {
   DEFAULT_DEADLINE_MS,
   HALF_CLOSE_GRACE_MS,
@@ -11,7 +11,7 @@ import {
   encodeMessage,
   handlerError,
   handlersByPath,
-} from "../../lib/runtime/serving.js";
+} from "../../lib/rpc/serving.js";
 import {
   type Connection,
   type Endpoint,

@@ -1,8 +1,8 @@
 /** Certificates for tests: one CA, and folders as the setting `certificates` names them. */
 import { join } from "node:path";
-import { CERTIFICATE_FILES } from "../../lib/runtime/node/tls/settings.js";
+import { CERTIFICATE_FILES } from "../../lib/tls/settings.js";
 import { writePrivate } from "../../cli/certs/files.js";
-import { issueCa, issueCertificate, type Issued } from "../../lib/runtime/node/tls/issue.js";
+import { issueCa, issueCertificate, type Issued } from "../../lib/tls/issue.js";
 import { parseIdentity } from "../../lib/core/identity.js";
 
 /** Valid at any time at which a test may run: from 2000 to 2099. */

@@ -1,6 +1,6 @@
 /** HTTP calls to a server in a virtual world. They go straight to its handler. */
 import type { Identity } from "../../lib/core/identity.js";
-import type { HttpAnswer, HttpCall } from "../../lib/runtime/http.js";
+import type { HttpAnswer, HttpCall } from "../../lib/rpc/http.js";
 import type { VirtualWorld } from "./virtual-world.js";
 
 export interface HttpOptions {

@@ -6,7 +6,7 @@ import { identityOf, serverNameOf } from "../../kubernetes/pods/identities.js";
 import { NODES } from "../../kubernetes/pods/resources.js";
 import { SIGNED_BY } from "../../kubernetes/pods/trust.js";
 import { identityPath } from "../../lib/core/identity.js";
-import { newKey } from "../../lib/runtime/key-proof.js";
+import { newKey } from "../../lib/tls/key-proof.js";
 import { author, siteOperatorScene } from "./site-operator-scene.js";
 
 test.each([

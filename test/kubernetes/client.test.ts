@@ -12,7 +12,7 @@ import { Reflector } from "../../kubernetes/api/reflector.js";
 import { WriteQueue } from "../../kubernetes/api/write-queue.js";
 import { pause, persist } from "../../kubernetes/pause.js";
 import { nodeClock } from "../../lib/runtime/node/clock.js";
-import { issueCa, issueCertificate } from "../../lib/runtime/node/tls/issue.js";
+import { issueCa, issueCertificate } from "../../lib/tls/issue.js";
 import { finishesCleanly } from "../kit/finishes-cleanly.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 

@@ -7,9 +7,9 @@ import { labelsOf } from "../../kubernetes/pods/namespace.js";
 import { NODES } from "../../kubernetes/pods/resources.js";
 import { MuxKeyRotation } from "../../kubernetes/pods/rotation.js";
 import { ruleOf } from "../../kubernetes/pods/trust.js";
-import { newKey } from "../../lib/runtime/key-proof.js";
-import { factsOf, generationOf, makeCa } from "../../lib/runtime/node/tls/ca.js";
-import { applyPeerRule, setPeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
+import { newKey } from "../../lib/tls/key-proof.js";
+import { factsOf, generationOf, makeCa } from "../../lib/tls/ca.js";
+import { applyPeerRule, setPeerRule } from "../../lib/tls/peer-rule.js";
 import { FakeApi } from "./fake-api.js";
 import { author, siteOperatorScene } from "./site-operator-scene.js";
 

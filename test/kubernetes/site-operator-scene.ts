@@ -16,7 +16,7 @@ import { keepCertificate } from "../../kubernetes/pods/pod-certificate.js";
 import { NODES, readNode } from "../../kubernetes/pods/resources.js";
 import { signRequests } from "../../kubernetes/pods/signer.js";
 import { readTrust } from "../../kubernetes/pods/trust.js";
-import type { PeerRule } from "../../lib/runtime/node/tls/peer-rule.js";
+import type { PeerRule } from "../../lib/tls/peer-rule.js";
 import { eventually } from "../kit/until.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 import { FakeApi } from "./fake-api.js";

@@ -5,7 +5,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import type { Uplink } from "../../lib/linux/network/uplink.js";
 import type { MuxConfig } from "../../mux/config.js";
 import { configOf, muxSettings } from "../../mux/settings.js";
-import { readSettings } from "../../lib/runtime/settings.js";
+import { readSettings } from "../../lib/settings/settings.js";
 
 const uplink: Uplink = {
   interface: "eth0",

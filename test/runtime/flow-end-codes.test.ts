@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { FLOW_ENDS } from "../../agent/dataplane/records/flow-ends.js";
 import { recordOf } from "../../cli/flows/record.js";
 import { verdictOn } from "../../cli/flows/verdict.js";
-import { FLOW_END_CODES, FlowEnd } from "../../lib/runtime/flow-end-codes.js";
+import { FLOW_END_CODES, FlowEnd } from "../../lib/control/flow-end-codes.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { decoded } from "../kit/decoded.js";
 

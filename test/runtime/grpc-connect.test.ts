@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { Worker } from "node:worker_threads";
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { expect, onTestFinished, test } from "vitest";
-import { connectTimeout } from "../../lib/runtime/node/grpc-connect.js";
+import { connectTimeout } from "../../lib/rpc/grpc-connect.js";
 
 /** It never accepts. Linux queues two connections for a backlog of one, and drops further SYNs. */
 const DEAF_SERVER = `

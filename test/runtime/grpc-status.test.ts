@@ -3,7 +3,7 @@ import { Metadata, status as Status } from "@grpc/grpc-js";
 import { expect, test } from "vitest";
 import { AnantaError } from "../../lib/core/errors.js";
 import { problemsError } from "../../lib/documents/request-problems.js";
-import { errorOf, orderedEnd, statusOf } from "../../lib/runtime/node/grpc-status.js";
+import { errorOf, orderedEnd, statusOf } from "../../lib/rpc/grpc-status.js";
 
 const TRAILER_BYTES_MAX = 8_192;
 

@@ -11,7 +11,7 @@ import { managerMetrics, raftHistograms } from "../../manager/metrics.js";
 import { regionMetrics } from "../../manager/regions/region-metrics.js";
 import { muxMetrics } from "../../mux/metrics.js";
 import type { Mux } from "../../mux/mux.js";
-import { serverTlsMetrics, tlsMetrics, type TlsState } from "../../lib/runtime/node/tls/metrics.js";
+import { serverTlsMetrics, tlsMetrics, type TlsState } from "../../lib/tls/metrics.js";
 import { type Distribution, Metrics } from "../../lib/runtime/metrics.js";
 
 type Metric = Pick<Distribution, "name" | "help" | "labels">;

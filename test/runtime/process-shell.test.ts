@@ -9,11 +9,11 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { Metrics } from "../../lib/runtime/metrics.js";
 import { nodeClock } from "../../lib/runtime/node/clock.js";
 import { type Check, OpsServer } from "../../lib/runtime/ops-http.js";
-import { settingsHelp } from "../../lib/runtime/settings-help.js";
+import { settingsHelp } from "../../lib/settings/settings-help.js";
 import { agentSettings } from "../../agent/settings.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
-import { hostPort, ipPort, readSettings } from "../../lib/runtime/settings.js";
+import { hostPort, ipPort, readSettings } from "../../lib/settings/settings.js";
 
 const schema = z.object({
   name: z.string().min(1),

@@ -2,7 +2,7 @@
 import { expect, test, vi } from "vitest";
 import type { AnantaError } from "../../lib/core/errors.js";
 import type { ServedStream } from "../../lib/runtime/env.js";
-import { reflectionHandlers } from "../../lib/runtime/node/reflection.js";
+import { reflectionHandlers } from "../../lib/rpc/reflection.js";
 
 vi.mock("../../proto/gen/descriptors.js", () => {
   throw new Error("Cannot find module");

@@ -1,6 +1,6 @@
 /** One configured address may stand for all replicas, which come and go. */
 import { expect, test } from "vitest";
-import { DualStream } from "../../lib/runtime/dual-stream.js";
+import { DualStream } from "../../lib/control/dual-stream.js";
 import { bidi, type Method } from "../../lib/runtime/env.js";
 import { testSeed, VirtualWorld } from "../kit/virtual-world.js";
 

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { createSiteCertificates } from "../../sandbox/launcher/site-certificates.js";
 import { childPlans, planSite } from "../../sandbox/site.js";
-import { parseCertificates } from "../../lib/runtime/node/tls/certificates.js";
-import { certificatePaths, type TlsSettings } from "../../lib/runtime/node/tls/settings.js";
+import { parseCertificates } from "../../lib/tls/certificates.js";
+import { certificatePaths, type TlsSettings } from "../../lib/tls/settings.js";
 
 /** 2026-12-23T12:00Z */
 const NOW_MS = 1_798_027_200_000;

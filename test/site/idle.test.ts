@@ -1,7 +1,7 @@
 /** Work that an idle site does without any traffic, and how fast it still notices faults. */
 import { afterEach, describe, expect, it, vi } from "vitest";
 import type { Method } from "../../lib/runtime/env.js";
-import { methodOf } from "../../lib/runtime/method.js";
+import { methodOf } from "../../lib/rpc/method.js";
 import { CLUSTER_RAISE_FEATURE_LEVEL, CLUSTER_TRANSFER_LEADERSHIP } from "../../manager/api/methods.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";

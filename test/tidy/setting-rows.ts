@@ -7,7 +7,7 @@
  */
 import ts from "typescript";
 import { z } from "zod";
-import { derivedDefaultOf } from "../../lib/runtime/settings.js";
+import { derivedDefaultOf } from "../../lib/settings/settings.js";
 import { read } from "./repository.js";
 
 export interface Row {
@@ -20,7 +20,7 @@ export interface Row {
   readonly separator: string;
 }
 
-const SHARED_SOURCES = ["lib/runtime/node/tls/settings.ts", "lib/runtime/setting-parts.ts"];
+const SHARED_SOURCES = ["lib/tls/settings.ts", "lib/settings/setting-parts.ts"];
 
 /** `name` is the constant that holds `schema`. `sources` are the files that define it, besides the shared ones. */
 export function rowsOf(schema: z.ZodObject, name: string, sources: readonly string[]): readonly Row[] {

@@ -14,7 +14,7 @@ import { DataFolder } from "../../sandbox/launcher/data-folder.js";
 import { createSiteCertificates } from "../../sandbox/launcher/site-certificates.js";
 import { type childPlans, planSite, PORT_SPAN } from "../../sandbox/site.js";
 import { createNodeEnv, type NodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
-import type { TlsMode } from "../../lib/runtime/node/tls/settings.js";
+import type { TlsMode } from "../../lib/tls/settings.js";
 
 /** How a process runs. The old build runs without TLS, which release 0.1.0 lacks. */
 export type Form = { readonly build: "old"; readonly tls: "off" } | { readonly build: "new"; readonly tls: TlsMode };

@@ -13,7 +13,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { gunzipSync } from "node:zlib";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { readServerFile, writeServerFile, writeServerJson } from "../../../lib/runtime/node/enrolment/server-folder.js";
+import { readServerFile, writeServerFile, writeServerJson } from "../../../lib/identity/server-folder.js";
 import { isPresent } from "../../../lib/runtime/node/file-errors.js";
 import type { Namespace } from "../namespace.js";
 import { type Member, RECORD_MAP, recordIn, replicaOf, writeRecord } from "./record.js";

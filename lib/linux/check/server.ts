@@ -1,6 +1,6 @@
 /** Examines this server, and the servers that it depends on. */
 import type { IpAddress } from "../../core/brands.js";
-import { remoteWallMs } from "../../runtime/node/remote-clock.js";
+import { remoteWallMs } from "../../rpc/remote-clock.js";
 import { HostNetwork } from "../network/host-network.js";
 import { driverFacts } from "../network/interface-driver.js";
 import { programName } from "../bpf/tc-hook.js";

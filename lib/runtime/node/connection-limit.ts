@@ -11,7 +11,7 @@
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { orNull } from "../../core/errors.js";
-import { PROCESS_BYTES } from "./memory-limit.js";
+import { PROCESS_BYTES } from "../../rpc/memory-limit.js";
 
 /** Maximum numbers of connections, however high the limit of open files is. */
 const UNAUTHENTICATED_MAX = 4_096;

@@ -6,13 +6,13 @@ import type { Env, Log } from "../env.js";
 import { nodeClock } from "./clock.js";
 import { createNodeDatagrams } from "./datagrams.js";
 import { createNodeDisk } from "./disk.js";
-import { rememberedEpoch, rememberLevel, rememberManagers } from "./enrolment/server-folder.js";
-import { GrpcNetwork } from "./grpc-network.js";
+import { rememberedEpoch, rememberLevel, rememberManagers } from "../../identity/server-folder.js";
+import { GrpcNetwork } from "../../rpc/grpc-network.js";
 import { createNodeServices } from "./services.js";
 import { createNodeLog, type LogLevel } from "./log.js";
-import { trustEvents } from "./tls/trust-events.js";
-import { openTls, type TlsOptions } from "./tls/certificate-store.js";
-import { mayListenBeyondLoopback, type TlsSettings } from "./tls/settings.js";
+import { trustEvents } from "../../tls/trust-events.js";
+import { openTls, type TlsOptions } from "../../tls/certificate-store.js";
+import { mayListenBeyondLoopback, type TlsSettings } from "../../tls/settings.js";
 
 export { nodeClock };
 

@@ -7,7 +7,7 @@ import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
-import { withFields } from "../../../lib/runtime/message.js";
+import { withFields } from "../../../lib/rpc/message.js";
 import { recordAction } from "../audit.js";
 import { operator } from "../methods.js";
 import { type Answers, gather, keyOfHost, keyOfMux, type Question } from "../other-replicas.js";

@@ -5,9 +5,9 @@
 import { assert } from "../../../lib/core/assert.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Env, Handler, MessageStream, Method, StreamListener } from "../../../lib/runtime/env.js";
-import { contentHeaders, errorAnswer, errorJson, type HttpCall, type HttpOutput } from "../../../lib/runtime/http.js";
-import { answerUnary, decodeMessage, encodeMessage } from "../../../lib/runtime/serving.js";
-import { StreamInbox } from "../../../lib/runtime/stream-inbox.js";
+import { contentHeaders, errorAnswer, errorJson, type HttpCall, type HttpOutput } from "../../../lib/rpc/http.js";
+import { answerUnary, decodeMessage, encodeMessage } from "../../../lib/rpc/serving.js";
+import { StreamInbox } from "../../../lib/rpc/stream-inbox.js";
 import { METHODS, type MethodShape } from "../../../proto/gen/shapes.js";
 import { type Json, messageToJson, shapeOf } from "./json-messages.js";
 import type { Origins } from "./origins.js";

@@ -4,7 +4,7 @@
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { show } from "../../../lib/objects/problems.js";
-import type { HttpCall } from "../../../lib/runtime/http.js";
+import type { HttpCall } from "../../../lib/rpc/http.js";
 
 const IP_ADDRESS = /^(\[.*\]|\d+\.\d+\.\d+\.\d+)$/;
 

@@ -3,7 +3,7 @@
  * its body. A method that only reads also takes GET, with the request as its query.
  */
 import { ROLES } from "../../../lib/core/identity.js";
-import { jsonAnswer } from "../../../lib/runtime/http.js";
+import { jsonAnswer } from "../../../lib/rpc/http.js";
 import type { FieldShape } from "../../../proto/gen/shapes.js";
 import type { Row } from "../tables/table.js";
 import { type Backend, LINES_TYPE, methodShape } from "./backend.js";

@@ -5,7 +5,7 @@ import { documentFromWire, wireFromDocuments, type WireObject } from "../../../l
 import { API_VERSION, type ObjectKind } from "../../../lib/objects/kinds.js";
 import { show } from "../../../lib/objects/problems.js";
 import { isMapping } from "../../../lib/objects/unchecked.js";
-import { type HttpAnswer, HttpError, type HttpHeaders, jsonAnswer } from "../../../lib/runtime/http.js";
+import { type HttpAnswer, HttpError, type HttpHeaders, jsonAnswer } from "../../../lib/rpc/http.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { operator } from "../methods.js";
 import type { Backend } from "./backend.js";

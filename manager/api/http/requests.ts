@@ -1,8 +1,8 @@
 /** [pure] Reads the parts of an HTTP request: query, body, deadline, and the conditions of a write. */
 import { scanJson } from "../../../lib/core/json-text.js";
 import { alternatives, show } from "../../../lib/objects/problems.js";
-import { type HttpCall, HttpError } from "../../../lib/runtime/http.js";
-import { DEFAULT_DEADLINE_MS } from "../../../lib/runtime/serving.js";
+import { type HttpCall, HttpError } from "../../../lib/rpc/http.js";
+import { DEFAULT_DEADLINE_MS } from "../../../lib/rpc/serving.js";
 import type { FieldShape } from "../../../proto/gen/shapes.js";
 import { fieldFromJson, fieldNamed, type Json, mistake } from "./json-messages.js";
 

@@ -1,6 +1,6 @@
 /** A route of the HTTP API: one verb on one path. The server and the OpenAPI document both follow from it. */
 import { assert } from "../../../lib/core/assert.js";
-import type { HttpAnswer } from "../../../lib/runtime/http.js";
+import type { HttpAnswer } from "../../../lib/rpc/http.js";
 import type { FieldShape } from "../../../proto/gen/shapes.js";
 import type { Backend } from "./backend.js";
 import { type Json, shapeOf } from "./json-messages.js";

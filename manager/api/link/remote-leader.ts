@@ -21,7 +21,7 @@ import { decodeResult, encodeCommand } from "./forwarded-command.js";
 import { LinkHealth } from "./link-health.js";
 import type { Leader } from "../../leader.js";
 import { IDLE_TICKER_MS, untilNext } from "../../../lib/runtime/periodic.js";
-import { callsOf } from "../../../lib/runtime/method.js";
+import { callsOf } from "../../../lib/rpc/method.js";
 
 type Up = ananta.v1.FollowerToLeader.$Properties;
 type Down = ananta.v1.LeaderToFollower;

@@ -1,7 +1,7 @@
 /** Handlers for the credentials of people and programs (proto/ananta/v1/servers.proto). */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { type Identity, parseIdentity } from "../../../lib/core/identity.js";
-import { keyOfText, pinOf } from "../../../lib/runtime/key-proof.js";
+import { keyOfText, pinOf } from "../../../lib/tls/key-proof.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { credentialsNamed, noCredentialError } from "../../state/servers/key-changes.js";

@@ -14,8 +14,8 @@ import { endpointText, parseIpAddress, unusableAddress } from "../../../lib/core
 import { AnantaError } from "../../../lib/core/errors.js";
 import { checkRoles } from "../../../lib/core/join-token.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
-import { secretHashOf } from "../../../lib/runtime/key-proof.js";
-import { grantorOf } from "../../../lib/runtime/role-keys.js";
+import { secretHashOf } from "../../../lib/tls/key-proof.js";
+import { grantorOf } from "../../../lib/tls/role-keys.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { checkName } from "../../projection/registration.js";
 import type { ReplicaView } from "../../replica-view.js";

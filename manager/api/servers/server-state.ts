@@ -2,8 +2,8 @@
 import { AnantaError } from "../../../lib/core/errors.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { CallContext } from "../../../lib/runtime/env.js";
-import { type ProofPurpose, provenKey } from "../../../lib/runtime/key-proof.js";
-import { isKeyedRole } from "../../../lib/runtime/role-keys.js";
+import { type ProofPurpose, provenKey } from "../../../lib/tls/key-proof.js";
+import { isKeyedRole } from "../../../lib/tls/role-keys.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import type { SiteCa } from "../../servers/site-ca.js";

@@ -4,7 +4,7 @@
  * "own" without its check, and a handler for other messages.
  */
 import type { CallContext, MessageStream, Method, ServedStream } from "../../../lib/runtime/env.js";
-import { type RequestsOf, servedCallsOf, type ServedCallsOf } from "../../../lib/runtime/method.js";
+import { type RequestsOf, servedCallsOf, type ServedCallsOf } from "../../../lib/rpc/method.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { type Access, type AnyAccess, methodName } from "../access/rights.js";

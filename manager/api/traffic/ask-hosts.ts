@@ -4,9 +4,9 @@
  */
 import type { HostId } from "../../../lib/core/brands.js";
 import { type Counts, countsOf } from "../../../lib/dataplane/traffic-counts.js";
-import { callsOf } from "../../../lib/runtime/method.js";
-import { MESSAGE_BYTES_MAX } from "../../../lib/runtime/serving.js";
-import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
+import { callsOf } from "../../../lib/rpc/method.js";
+import { MESSAGE_BYTES_MAX } from "../../../lib/rpc/serving.js";
+import { TRAFFIC_WINDOW_MS_MAX } from "../../../lib/control/traffic-order.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Host } from "../../state/hosts-and-muxes.js";
 import { byText } from "../../state/order.js";

@@ -5,7 +5,7 @@
 import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { addCounts, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";
-import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../../lib/runtime/traffic-order.js";
+import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../../lib/control/traffic-order.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { resultInSlices } from "../../slices.js";
 import type { StateMachine } from "../../state/state-machine.js";

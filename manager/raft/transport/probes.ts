@@ -2,7 +2,7 @@
 import type { NodeId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { type Handler, type Network, unary } from "../../../lib/runtime/env.js";
-import { callsOf, servedCallsOf } from "../../../lib/runtime/method.js";
+import { callsOf, servedCallsOf } from "../../../lib/rpc/method.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Obstacle, Probe } from "./transport.js";
 

@@ -1,7 +1,7 @@
 /** The Host Agents' side of the fake Managers: hosts and SNAT ports, whose requests tests can lose or refuse. */
 import type { DipId, HostId, IpAddress, MuxId, VipId } from "../../../lib/core/brands.js";
 import { hostItemKey, type HostChange, type HostItem } from "../../../lib/dataplane/host-items.js";
-import { encodeHostItem } from "../../../lib/runtime/projection/host-item-codec.js";
+import { encodeHostItem } from "../../../lib/projection/host-item-codec.js";
 import { AGENT_FOLLOW } from "../../../manager/api/methods.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { FakeCluster, ItemLog, type Session } from "../../kit/fake-managers.js";

@@ -6,7 +6,7 @@ import { RequestWindows } from "../../../agent/control/request-windows.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
-import { methodOf } from "../../../lib/runtime/method.js";
+import { methodOf } from "../../../lib/rpc/method.js";
 
 export type Block = ananta.v1.RangeBlock.$Properties;
 

@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 import { foundSite, registerFounder } from "../../../lib/enrolment/enrol.js";
 import { createToken } from "../../../lib/enrolment/tokens.js";
 import { connect } from "../../../lib/client/index.js";
-import { identitySettings } from "../../../lib/runtime/node/enrolment/server-folder.js";
+import { identitySettings } from "../../../lib/identity/server-folder.js";
 
 const [base = "", address = "", range = "", tenant = ""] = process.argv.slice(2);
 const folder = join(base, "server");

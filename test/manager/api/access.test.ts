@@ -8,7 +8,7 @@ import { ROWS } from "../../../manager/api/services.js";
 import { RAFT_ACCESS } from "../../../manager/api/tables/processes.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
-import { callsOf } from "../../../lib/runtime/method.js";
+import { callsOf } from "../../../lib/rpc/method.js";
 import { VirtualWorld, testSeed } from "../../kit/virtual-world.js";
 import { provokeAll } from "../messages/document.js";
 import { poolObject, ruleObject, vipObject } from "../../site/whole-site.js";

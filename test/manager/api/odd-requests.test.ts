@@ -14,7 +14,7 @@ import * as methods from "../../../manager/api/methods.js";
 import { FEATURE_LEVEL_MAX } from "../../../lib/core/feature-level.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import type { Method } from "../../../lib/runtime/env.js";
-import { callsOf } from "../../../lib/runtime/method.js";
+import { callsOf } from "../../../lib/rpc/method.js";
 import { VirtualWorld, testSeed } from "../../kit/virtual-world.js";
 import { CLUSTER_ID, VirtualManagers } from "../../site/virtual-managers.js";
 import { poolObject, ruleObject, vipObject } from "../../site/whole-site.js";

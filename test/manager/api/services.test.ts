@@ -1,6 +1,6 @@
 import { expect, expectTypeOf, test } from "vitest";
 import { parseIdentity, type Identity } from "../../../lib/core/identity.js";
-import { callsOf } from "../../../lib/runtime/method.js";
+import { callsOf } from "../../../lib/rpc/method.js";
 import { ROWS } from "../../../manager/api/services.js";
 import type { Table } from "../../../manager/api/tables/table.js";
 import { ananta } from "../../../proto/gen/wire.js";

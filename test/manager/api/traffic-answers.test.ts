@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { HostId } from "../../../lib/core/brands.js";
 import { countsOf } from "../../../lib/dataplane/traffic-counts.js";
-import { MESSAGE_BYTES_MAX } from "../../../lib/runtime/serving.js";
+import { MESSAGE_BYTES_MAX } from "../../../lib/rpc/serving.js";
 import { fitted } from "../../../manager/api/traffic/ask-hosts.js";
 import { ananta } from "../../../proto/gen/wire.js";
 

@@ -12,10 +12,10 @@ import { deltaUpdate, foldChanges, viewUpdate } from "../../../manager/projectio
 import { itemBytes } from "../../../manager/state/views/item-bytes.js";
 import { ViewCapture } from "../../../manager/state/views/view-capture.js";
 import { ananta } from "../../../proto/gen/wire.js";
-import { HOST_ITEMS as HOST_CODEC } from "../../../lib/runtime/projection/host-item-codec.js";
-import type { WireUpdate } from "../../../lib/runtime/projection/item-codec.js";
-import { MUX_ITEMS as MUX_CODEC } from "../../../lib/runtime/projection/mux-item-codec.js";
-import { MESSAGE_BYTES_MAX } from "../../../lib/runtime/serving.js";
+import { HOST_ITEMS as HOST_CODEC } from "../../../lib/projection/host-item-codec.js";
+import type { WireUpdate } from "../../../lib/projection/item-codec.js";
+import { MUX_ITEMS as MUX_CODEC } from "../../../lib/projection/mux-item-codec.js";
+import { MESSAGE_BYTES_MAX } from "../../../lib/rpc/serving.js";
 
 const DIP_MAX = 0xffff_ffff as DipId;
 const text = "\u20ac".repeat(60);

@@ -2,8 +2,8 @@ import { describe, expect, test } from "vitest";
 import type { DipId, HostId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import type { MuxChange, MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { EffectLog } from "../../../manager/projection/effect-log.js";
-import type { WireUpdate } from "../../../lib/runtime/projection/item-codec.js";
-import { MUX_ITEMS } from "../../../lib/runtime/projection/mux-item-codec.js";
+import type { WireUpdate } from "../../../lib/projection/item-codec.js";
+import { MUX_ITEMS } from "../../../lib/projection/mux-item-codec.js";
 import { ScopeFeed } from "../../../manager/projection/scope-feed.js";
 
 const at = (index: number): LogIndex => index as LogIndex;

@@ -11,7 +11,7 @@ import { nodeId } from "../../../lib/core/brands.js";
 import type { Role } from "../../../lib/core/identity.js";
 import { SERVER_ROLES } from "../../../lib/core/join-token.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
-import { keyText, newKey, proofOf, secretHashOf } from "../../../lib/runtime/key-proof.js";
+import { keyText, newKey, proofOf, secretHashOf } from "../../../lib/tls/key-proof.js";
 import { managerConfig } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
 import type { SiteCa } from "../../../manager/servers/site-ca.js";

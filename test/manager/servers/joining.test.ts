@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { cluster, enrolment, servers } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { parseToken } from "../../../lib/core/join-token.js";
-import { proofOf } from "../../../lib/runtime/key-proof.js";
+import { proofOf } from "../../../lib/tls/key-proof.js";
 import { createStateMachine } from "../../../manager/state/index.js";
 import { JoinedSite, PIN } from "./joined-site.js";
 

@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, test } from "vitest";
 import { enrolment, operator, servers, snat } from "../../../lib/client/methods.js";
 import { type Identity, parseIdentity } from "../../../lib/core/identity.js";
 import type { Method } from "../../../lib/runtime/env.js";
-import { keyText, proofOf } from "../../../lib/runtime/key-proof.js";
+import { keyText, proofOf } from "../../../lib/tls/key-proof.js";
 import { JoinedSite, newKey, PIN, pinOfGeneration } from "./joined-site.js";
 
 let site: JoinedSite;

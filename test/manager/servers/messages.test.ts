@@ -5,7 +5,7 @@ import { enrolment, servers, snat } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { parseToken } from "../../../lib/core/join-token.js";
 import { createToken } from "../../../lib/enrolment/tokens.js";
-import { proofOf } from "../../../lib/runtime/key-proof.js";
+import { proofOf } from "../../../lib/tls/key-proof.js";
 import { VirtualWorld } from "../../kit/virtual-world.js";
 import { VirtualManagers } from "../../site/virtual-managers.js";
 import { provokeAll } from "../messages/document.js";

@@ -4,7 +4,7 @@ import { outlookWithout } from "../../../cli/install/outlook.js";
 import { survivalText } from "../../../cli/status/survival.js";
 import { Client } from "../../../lib/client/client.js";
 import { enrolment, operator, servers } from "../../../lib/client/methods.js";
-import { proofOf } from "../../../lib/runtime/key-proof.js";
+import { proofOf } from "../../../lib/tls/key-proof.js";
 import { JoinedSite, newKey, PIN } from "./joined-site.js";
 import { startRoles } from "./server-roles.js";
 

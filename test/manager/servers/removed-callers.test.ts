@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { cluster, operator, servers } from "../../../lib/client/methods.js";
 import { AnantaError } from "../../../lib/core/errors.js";
 import type { Channel } from "../../../lib/runtime/env.js";
-import { secretHashOf } from "../../../lib/runtime/key-proof.js";
+import { secretHashOf } from "../../../lib/tls/key-proof.js";
 import { JoinedSite } from "./joined-site.js";
 
 const ROBOT = 9;

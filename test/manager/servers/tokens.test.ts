@@ -1,7 +1,7 @@
 /** A token gives no more than it must, and ends with those who know it. */
 import { describe, expect, test } from "vitest";
 import { enrolment, servers } from "../../../lib/client/methods.js";
-import { proofOf } from "../../../lib/runtime/key-proof.js";
+import { proofOf } from "../../../lib/tls/key-proof.js";
 import { JoinedSite, PIN } from "./joined-site.js";
 
 const statesOf = async (site: JoinedSite): Promise<Record<string, string>> =>

@@ -1,7 +1,7 @@
 /** The MUXes' side of the fake Managers: joins, leaves and leases, each of which tests can lose or refuse. */
 import type { IpAddress, LogIndex, MuxId } from "../../../lib/core/brands.js";
 import { muxItemKey, type MuxChange, type MuxItem } from "../../../lib/dataplane/mux-items.js";
-import { encodeMuxItem } from "../../../lib/runtime/projection/mux-item-codec.js";
+import { encodeMuxItem } from "../../../lib/projection/mux-item-codec.js";
 import { MUX_FOLLOW } from "../../../manager/api/methods.js";
 import type { ananta } from "../../../proto/gen/wire.js";
 import { FakeCluster, ItemLog, type Session } from "../../kit/fake-managers.js";

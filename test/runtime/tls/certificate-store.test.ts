@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { afterAll, beforeEach, describe, expect, test } from "vitest";
 import type { Clock, Log } from "../../../lib/runtime/env.js";
 import { nodeClock } from "../../../lib/runtime/node/env.js";
-import { CertificateStore } from "../../../lib/runtime/node/tls/certificate-store.js";
-import { checkCertificate } from "../../../lib/runtime/node/tls/peer-check.js";
-import { certificatePaths } from "../../../lib/runtime/node/tls/settings.js";
+import { CertificateStore } from "../../../lib/tls/certificate-store.js";
+import { checkCertificate } from "../../../lib/tls/peer-check.js";
+import { certificatePaths } from "../../../lib/tls/settings.js";
 import { PAST, TestCa } from "../../kit/test-certificates.js";
 
 const root = mkdtempSync(join(tmpdir(), "ananta-store-"));

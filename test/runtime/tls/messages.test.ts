@@ -6,9 +6,9 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll } from "vitest";
-import { type CertificateTexts, parseCertificates } from "../../../lib/runtime/node/tls/certificates.js";
-import { checkCertificate } from "../../../lib/runtime/node/tls/peer-check.js";
-import { certificatePaths } from "../../../lib/runtime/node/tls/settings.js";
+import { type CertificateTexts, parseCertificates } from "../../../lib/tls/certificates.js";
+import { checkCertificate } from "../../../lib/tls/peer-check.js";
+import { certificatePaths } from "../../../lib/tls/settings.js";
 import { type IssueOptions, TestCa } from "../../kit/test-certificates.js";
 import { provokeAll } from "../../manager/messages/document.js";
 

@@ -9,7 +9,7 @@ import { operator } from "../../../lib/client/methods.js";
 import { readableNames } from "../../lab/checks/readable-names.js";
 import { unary } from "../../../lib/runtime/env.js";
 import { createNodeEnv } from "../../../lib/runtime/node/env.js";
-import type { TlsMode } from "../../../lib/runtime/node/tls/settings.js";
+import type { TlsMode } from "../../../lib/tls/settings.js";
 import { TestCa } from "../../kit/test-certificates.js";
 import { DEADLINE_MS } from "../../kit/until.js";
 

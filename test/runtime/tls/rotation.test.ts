@@ -11,7 +11,7 @@ import { type Channel, type Method, bidi, unary } from "../../../lib/runtime/env
 import { type NodeEnv, createNodeEnv } from "../../../lib/runtime/node/env.js";
 import { textCodec } from "../../kit/network-contract.js";
 import { TestCa } from "../../kit/test-certificates.js";
-import type { Issued } from "../../../lib/runtime/node/tls/issue.js";
+import type { Issued } from "../../../lib/tls/issue.js";
 import { DEADLINE_MS, eventually } from "../../kit/until.js";
 
 type Text = ReturnType<typeof textCodec.decode>;

@@ -1,10 +1,10 @@
 /** Chains of signatures from one CA to the next, and the sealing of a CA's key. */
 import { createPublicKey, X509Certificate } from "node:crypto";
 import { expect, test } from "vitest";
-import { keyText, newKey, proofOf } from "../../../lib/runtime/key-proof.js";
-import { judged } from "../../../lib/runtime/node/enrolment/site-trust.js";
-import { factsOf, makeCa } from "../../../lib/runtime/node/tls/ca.js";
-import { seal, unseal } from "../../../lib/runtime/node/tls/sealed.js";
+import { keyText, newKey, proofOf } from "../../../lib/tls/key-proof.js";
+import { judged } from "../../../lib/identity/site-trust.js";
+import { factsOf, makeCa } from "../../../lib/tls/ca.js";
+import { seal, unseal } from "../../../lib/tls/sealed.js";
 import { ananta } from "../../../proto/gen/wire.js";
 
 async function ca(generation: number) {
