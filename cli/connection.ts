@@ -3,13 +3,7 @@ import { Command, Option } from "commander";
 import { isEndpoint } from "../lib/client/endpoints.js";
 import { given as onlyGiven } from "../lib/core/present.js";
 import { readCredential } from "../lib/tls/credential-file.js";
-import {
-  clientTls,
-  type ClientTlsSettings,
-  TLS_MODES,
-  type TlsMode,
-  type TlsSettings,
-} from "../lib/tls/settings.js";
+import { clientTls, type ClientTlsSettings, TLS_MODES, type TlsMode, type TlsSettings } from "../lib/tls/settings.js";
 import { environmentName } from "../lib/settings/settings.js";
 import { UsageError } from "./terminal/exit-codes.js";
 import type { Shell } from "./terminal/shell.js";

@@ -47,14 +47,14 @@ import { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { IcmpErrors } from "./icmp-errors.js";
 import { InboundEntries } from "./flows/inbound-entries.js";
-import { InheritedFlows } from "./flows/inherited-flows.js";
+import { InheritedFlows } from "./offload/inherited-flows.js";
 import { MuxMessages } from "./mux-messages.js";
 import { SecondChance } from "./second-chance.js";
 import type { Circumstances } from "./snat/snat-policies.js";
 import { Outbound } from "./snat/outbound.js";
 import { StickyClients } from "./flows/sticky-clients.js";
 import { PinnedFlowReporter } from "./flows/pinned-flows.js";
-import { Tracker } from "./tracker.js";
+import { Tracker } from "./offload/tracker.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
 import { PacketSender } from "./packet-sender.js";
 

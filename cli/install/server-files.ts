@@ -1,11 +1,6 @@
 /** Settings and units of a server that `init` or `join` sets up. Site files use the same code. */
 import type { IpAddress } from "../../lib/core/brands.js";
-import {
-  identitySettings,
-  roleFolderOf,
-  SERVER_FOLDER,
-  type ServerRecord,
-} from "../../lib/identity/server-folder.js";
+import { identitySettings, roleFolderOf, SERVER_FOLDER, type ServerRecord } from "../../lib/identity/server-folder.js";
 import { CONTROL_CHARACTER } from "../../lib/core/quoting.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
 import { isKeyedRole } from "../../lib/tls/role-keys.js";

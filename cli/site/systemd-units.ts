@@ -4,12 +4,7 @@
  */
 import { unitArgument, unitWord } from "../../lib/core/quoting.js";
 import { AGENT_CAPABILITIES } from "../../agent/server-check.js";
-import {
-  certificateFileOf,
-  roleFolderOf,
-  SERVER_FILES,
-  SERVER_FOLDER,
-} from "../../lib/identity/server-folder.js";
+import { certificateFileOf, roleFolderOf, SERVER_FILES, SERVER_FOLDER } from "../../lib/identity/server-folder.js";
 import { isKeyedRole } from "../../lib/tls/role-keys.js";
 import { EXIT_FINAL } from "../../lib/runtime/supervisor.js";
 import { MUX_CAPABILITIES } from "../../mux/server-check.js";

@@ -7,12 +7,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
 import { newKey } from "../../lib/tls/key-proof.js";
 import { fail } from "../../lib/runtime/lifecycle.js";
-import {
-  identitySettings,
-  readServer,
-  SERVER_FILES,
-  writeServerFile,
-} from "../../lib/identity/server-folder.js";
+import { identitySettings, readServer, SERVER_FILES, writeServerFile } from "../../lib/identity/server-folder.js";
 import { ifAbsent } from "../../lib/runtime/node/file-errors.js";
 import { setPeerRule } from "../../lib/tls/peer-rule.js";
 import type { ControllerEnv } from "../pause.js";

@@ -1,7 +1,17 @@
 /** `Network` over grpc-js, over TLS or in plain text. Unless TLS is required, only loopback is allowed by default. */
 import { connect } from "node:net";
 import { type ChannelCredentials, credentials, logVerbosity, setLogVerbosity } from "@grpc/grpc-js";
-import type { Channel, Clock, ConnectOptions, Handler, Log, Network, Reach, ServeOptions, Server } from "../runtime/env.js";
+import type {
+  Channel,
+  Clock,
+  ConnectOptions,
+  Handler,
+  Log,
+  Network,
+  Reach,
+  ServeOptions,
+  Server,
+} from "../runtime/env.js";
 import { parseHostPort, checkListenAddress } from "../runtime/node/address.js";
 import { GrpcChannel } from "./grpc-channel.js";
 import { GrpcServer } from "./grpc-server.js";

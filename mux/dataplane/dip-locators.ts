@@ -8,7 +8,7 @@ import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { tagOf } from "../../lib/packet/backend-tag.js";
 import { IP_IN_IP } from "../../lib/packet/tunnel.js";
 import type { TunnelPlan } from "../hosts/tunnel-plan.js";
-import type { KernelTables } from "./kernel-tables.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 
 export class DipLocators {
   readonly #slots: RecordTable;

@@ -3,7 +3,7 @@
  * flows as the program does: least connections is suspended, and while the flood lasts most flows get no entry.
  */
 import type { VipId } from "../../lib/core/brands.js";
-import type { KernelTables } from "./kernel-tables.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 import type { VipTable } from "./vip-table.js";
 
 /** Time in ms for which a VIP counts as flooded after the last sign of a flood. As `REST_MS` in `mux-floods.h`. */

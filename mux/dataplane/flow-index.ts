@@ -28,7 +28,7 @@ import {
   PROTOCOL_SHIFT,
   VIP,
 } from "./flow-record.js";
-import type { KernelMemory } from "./kernel-memory.js";
+import type { KernelMemory } from "./offload/kernel-memory.js";
 import { ENTRIES_IN_GROUP, flowGroupsFor } from "./table-sizes.js";
 
 const GROUP_BYTES = 8;

@@ -24,7 +24,7 @@ import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST } from "../../lib/packet/tcp.js";
 import { CLASS_SHIFT } from "./flow-record.js";
 import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
-import type { KernelTables } from "./kernel-tables.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 import type { MemberTable } from "./members.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */

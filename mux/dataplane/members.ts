@@ -18,8 +18,8 @@ import { servingMembers } from "../../lib/dataplane/serving-members.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { DipLocators } from "./dip-locators.js";
-import { KERNEL_LAYOUT } from "./kernel-memory.js";
-import type { KernelTables } from "./kernel-tables.js";
+import { KERNEL_LAYOUT } from "./offload/kernel-memory.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 
 const { member: MEMBER } = KERNEL_LAYOUT;
 /** State of a member that has left its pool while flows may still refer to it. */

@@ -45,7 +45,7 @@ import {
   type KernelMemory,
   type KernelRoutes,
   type KernelTotals,
-} from "./kernel-tables.js";
+} from "./offload/kernel-tables.js";
 import { PacketSamples, SAMPLE_ONE_IN } from "./packet-samples.js";
 import { NewFlows } from "./new-flows.js";
 import { MuxPipeline } from "./pipeline.js";

@@ -18,8 +18,8 @@ import type { Fastpath } from "./fastpath.js";
 import { PINNED } from "./flow-record.js";
 import { CLOSED, type FlowTable, UNTRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
-import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./kernel-memory.js";
-import type { KernelTables } from "./kernel-tables.js";
+import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./offload/kernel-memory.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 import type { MuxTables } from "./tables.js";
 
 const { new_flow: NEW_FLOW, flow_id: ID, binding: BINDING } = KERNEL_LAYOUT;

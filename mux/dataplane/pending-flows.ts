@@ -5,7 +5,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { UNTRUSTED } from "./flow-queues.js";
 import { CLASS_BITS, CLASS_SHIFT, MEMBER_BITS, PINNED } from "./flow-record.js";
-import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "./offload/kernel-memory.js";
 
 const { pending_flow: PENDING, shared: SHARED, new_flow: NEW_FLOW, flow_id: ID, binding: BINDING } = KERNEL_LAYOUT;
 const BUCKET = inWords(MUX_BPF.structs.pending_bucket);

@@ -46,7 +46,7 @@ import { Fastpath } from "./fastpath.js";
 import type { FlowTable } from "./flow-table.js";
 import { Handshakes } from "./handshakes.js";
 import { HostMessages } from "./host-messages.js";
-import type { KernelTables } from "./kernel-tables.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 import { OwnAnswers } from "./own-answers.js";
 import { poolOf } from "./peer-table.js";
 import type { PacketSamples } from "./packet-samples.js";

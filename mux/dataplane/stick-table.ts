@@ -18,7 +18,7 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { tagOf } from "../../lib/packet/backend-tag.js";
 import type { MemberLoads } from "./dispatch/member-loads.js";
 import { MEMBER_BITS } from "./flow-record.js";
-import type { KernelMemory } from "./kernel-memory.js";
+import type { KernelMemory } from "./offload/kernel-memory.js";
 import type { MemberTable } from "./members.js";
 import type { Pool } from "./pool-table.js";
 

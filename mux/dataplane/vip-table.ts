@@ -5,7 +5,7 @@ import { mixWords } from "../../lib/dataplane/flow-hash.js";
 import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { NOT_FOUND, WordIndex } from "../../lib/dataplane/word-index.js";
 import { formatWords } from "../../lib/packet/address-words.js";
-import type { KernelTables } from "./kernel-tables.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 
 export class VipTable {
   readonly capacity: number;

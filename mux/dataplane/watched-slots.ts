@@ -4,7 +4,7 @@
  */
 import type { CaptureScope } from "../../lib/dataplane/capture/capture-scope.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { KernelTables } from "./kernel-tables.js";
+import type { KernelTables } from "./offload/kernel-tables.js";
 import type { MuxTables } from "./tables.js";
 
 export class WatchedSlots {

@@ -15,7 +15,7 @@ import {
 } from "../../lib/packet/ipv4.js";
 import { IPV6_DESTINATION, IPV6_HEADER_BYTES, IPV6_NEXT_HEADER, IPV6_SOURCE } from "../../lib/packet/ipv6.js";
 import { UDP_DESTINATION_PORT } from "../../lib/packet/udp.js";
-import { NO_ROUTE } from "../dataplane/kernel-tables.js";
+import { NO_ROUTE } from "../dataplane/offload/kernel-tables.js";
 import { PEER_PORT } from "../peers/peer-message.js";
 import type { Routes } from "./routes.js";
 

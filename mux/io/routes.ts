@@ -24,7 +24,7 @@ import { ELSEWHERE } from "../../lib/linux/network/network-view.js";
 import type { NextHop, Path, PathQuery } from "../../lib/linux/network/path.js";
 import { formatWords } from "../../lib/packet/address-words.js";
 import type { XdpIoConfig } from "../config.js";
-import { type KernelRoutes, NO_ROUTE } from "../dataplane/kernel-tables.js";
+import { type KernelRoutes, NO_ROUTE } from "../dataplane/offload/kernel-tables.js";
 
 // Fixed routes, after NO_ROUTE.
 const ROUTERS = 1;

@@ -16,7 +16,7 @@ import { HopTable } from "./hop-table.js";
 import { MAC_BYTES, macOf } from "../../lib/linux/network/neighbour.js";
 import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import { mapMemory, overlayMemory, reserveMemory, type SharedMemory } from "../../lib/linux/system.js";
-import type { KernelMemory } from "../dataplane/kernel-memory.js";
+import type { KernelMemory } from "../dataplane/offload/kernel-memory.js";
 import {
   type ArraySizes,
   flowGroupsFor,

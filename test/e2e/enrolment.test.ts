@@ -10,12 +10,7 @@ import { AnantaError } from "../../lib/core/errors.js";
 import { parseToken } from "../../lib/core/join-token.js";
 import { LocalCa } from "../../lib/identity/local-ca.js";
 import { watchRemoval } from "../../lib/identity/removal-watch.js";
-import {
-  identitySettings,
-  knownManagers,
-  readServer,
-  writeCertificates,
-} from "../../lib/identity/server-folder.js";
+import { identitySettings, knownManagers, readServer, writeCertificates } from "../../lib/identity/server-folder.js";
 import { createNodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import { GrpcNetwork } from "../../lib/rpc/grpc-network.js";
 import { silentLog } from "../kit/silent-log.js";

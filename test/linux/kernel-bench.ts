@@ -9,7 +9,7 @@ import { parsePacket } from "../../lib/packet/parse.js";
 import { TCP_SYN } from "../../lib/packet/tcp.js";
 import { bareHop, HOP_KIND } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
-import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { NO_ROUTE } from "../../mux/dataplane/offload/kernel-tables.js";
 import { largestSizes } from "../../mux/dataplane/table-sizes.js";
 import { dipItem, MUX_ADDRESS, MuxBench, ruleItem, SITE, SMALL_LAYOUT, vipItem } from "../mux/dataplane/mux-kit.js";
 import { VIP6 } from "./over-ipv6.js";

@@ -18,7 +18,7 @@ import {
 import { bareHop, HOP_KIND } from "../../mux/kernel/hop-table.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { processorCount } from "../../mux/kernel/processors.js";
-import { FLOOD_BACKLOG, KERNEL_DROPS, KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { FLOOD_BACKLOG, KERNEL_DROPS, KERNEL_LAYOUT, NO_ROUTE } from "../../mux/dataplane/offload/kernel-tables.js";
 import { largestSizes, QUEUE_BLOCK } from "../../mux/dataplane/table-sizes.js";
 import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";

@@ -10,8 +10,8 @@ import { HOST_MESSAGE_PORT, writeFlowList } from "../../lib/dataplane/pinned-flo
 import { buildUdpPacket } from "../../lib/packet/build.js";
 import { foldSum, sumWords } from "../../lib/packet/checksum.js";
 import { MAPPED_WORD } from "../../lib/packet/header.js";
-import { KernelBalancer } from "../../mux/dataplane/kernel-balancer.js";
-import { KernelTables } from "../../mux/dataplane/kernel-tables.js";
+import { KernelBalancer } from "../../mux/dataplane/offload/kernel-balancer.js";
+import { KernelTables } from "../../mux/dataplane/offload/kernel-tables.js";
 import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { PATH_TEST_PORT } from "../../mux/routing/path-test-packets.js";
 import {

@@ -4,7 +4,7 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { DISTRIBUTION_CLIENT } from "../../lib/dataplane/flow-hash.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
-import { FLOOD_BACKLOG } from "../../mux/dataplane/kernel-tables.js";
+import { FLOOD_BACKLOG } from "../../mux/dataplane/offload/kernel-tables.js";
 import type { MuxTables } from "../../mux/dataplane/tables.js";
 import { floodWarnings } from "../../mux/readiness.js";
 import { dispatchItems, portReport } from "../mux/dataplane/dispatch-kit.js";

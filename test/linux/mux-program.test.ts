@@ -5,8 +5,8 @@ import { MEMBER_ENDED, type MuxItem, type MuxPoolMember, type MuxRuleItem } from
 import { runXdp } from "../../lib/linux/bpf/bpf.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { bareHop, HOP_KIND } from "../../mux/kernel/hop-table.js";
-import { KERNEL_LAYOUT } from "../../mux/dataplane/kernel-memory.js";
-import { NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { KERNEL_LAYOUT } from "../../mux/dataplane/offload/kernel-memory.js";
+import { NO_ROUTE } from "../../mux/dataplane/offload/kernel-tables.js";
 import {
   dipItem,
   equalMembers,

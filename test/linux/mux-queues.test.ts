@@ -5,7 +5,7 @@ import { availableParallelism } from "node:os";
 import { expect, it, onTestFinished } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
-import { FLOOD_BACKLOG, NO_ROUTE } from "../../mux/dataplane/kernel-tables.js";
+import { FLOOD_BACKLOG, NO_ROUTE } from "../../mux/dataplane/offload/kernel-tables.js";
 import { largestSizes, smallestSizes } from "../../mux/dataplane/table-sizes.js";
 import { MuxProgram } from "../../mux/kernel/mux-program.js";
 import { dispatchItems } from "../mux/dataplane/dispatch-kit.js";

@@ -5,7 +5,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PORT_REPORT, readHostMessage } from "../../lib/dataplane/host-message.js";
 import { readPortReport } from "../../lib/dataplane/member-reports.js";
 import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
-import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOWS_PER_QUEUE } from "../../mux/dataplane/kernel-memory.js";
+import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOWS_PER_QUEUE } from "../../mux/dataplane/offload/kernel-memory.js";
 import { DIP, endpointItem, MUX, VIP } from "../agent/dataplane/agent-kit.js";
 import { dispatchItems, portReport } from "../mux/dataplane/dispatch-kit.js";
 import { locatorOf, MUX_ADDRESS, upsert, VIP as MUX_VIP } from "../mux/dataplane/mux-kit.js";

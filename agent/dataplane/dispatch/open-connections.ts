@@ -9,8 +9,8 @@
  *      expires, the pipeline takes its handshake over.
  */
 import type { MemberLoad } from "../../../lib/dataplane/member-reports.js";
-import type { FlowOffload } from "../flows/flow-offload.js";
-import type { KernelRules } from "../flows/kernel-rules.js";
+import type { FlowOffload } from "../offload/flow-offload.js";
+import type { KernelRules } from "../offload/kernel-rules.js";
 import type { NatState } from "../flows/nat-state.js";
 import { isServed } from "../flows/tcp-track.js";
 import type { HostParts } from "../host-parts.js";

@@ -8,7 +8,7 @@ import { isIpv6Number } from "../tables/addresses.js";
 import { AclCompiler } from "../tables/acl-compiler.js";
 import type { HostTables } from "../tables/tables.js";
 import { tunnelMss } from "../tunnel-mss.js";
-import { KernelMaglev, backendNumber } from "./kernel-maglev.js";
+import { KernelMaglev, backendNumber } from "../offload/kernel-maglev.js";
 
 const recordOf = ({ endpoints, addresses }: HostTables, { vip, protocol, port, dipId }: HostEndpointItem): number =>
   endpoints.find(addresses.find(vip), protocol, port, dipId);

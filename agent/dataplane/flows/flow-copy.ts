@@ -19,7 +19,7 @@ import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { SourcePorts } from "../carrier/source-ports.js";
 import { type Addresses, isIpv6Number, NO_ADDRESS } from "../tables/addresses.js";
-import type { FlowOffload } from "./flow-offload.js";
+import type { FlowOffload } from "../offload/flow-offload.js";
 import type { NatFlow } from "./nat-flow.js";
 import { CLOSING, KEEPALIVE, UDP_UNANSWERED } from "./nat-queues.js";
 import type { NatState } from "./nat-state.js";

@@ -53,7 +53,7 @@ import {
   wasResetByRemote,
 } from "./tcp-track.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
-import type { SegmentSummary } from "./segment-summary.js";
+import type { SegmentSummary } from "../offload/segment-summary.js";
 import { UnknownFlows } from "./unknown-flows.js";
 import { type Outbox, WaitingResets } from "./waiting-resets.js";
 

@@ -35,7 +35,7 @@ import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE } from "./nat-queues.js";
 import { INBOUND, type NatState } from "./nat-state.js";
-import type { SegmentSummary } from "./segment-summary.js";
+import type { SegmentSummary } from "../offload/segment-summary.js";
 
 // Bits of NatState.tcpFlags.
 const SEEN_INSIDE = 0x01;

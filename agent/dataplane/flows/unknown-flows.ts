@@ -1,7 +1,7 @@
 /** Says when backends may have flows without a NAT entry: after a restart of the agent, and after a lack of room. */
 import { MUX_TIMEOUTS, NAT_TIMEOUTS } from "../../../lib/dataplane/layouts.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
-import type { KernelStats } from "./kernel-stats.js";
+import type { KernelStats } from "../offload/kernel-stats.js";
 
 /**
  * Time in ms after a restart in which backends may have flows without an entry. MUXes forget flows that are silent for

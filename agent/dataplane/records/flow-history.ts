@@ -10,7 +10,7 @@ import type { RecordAllocator } from "../../../lib/dataplane/record-allocator.js
 import type { PacketHeader } from "../../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
-import type { SegmentSummary } from "../flows/segment-summary.js";
+import type { SegmentSummary } from "../offload/segment-summary.js";
 
 export const REMOTE = 0;
 export const BACKEND = 1;

@@ -7,7 +7,7 @@
 import type { DipId, VipId } from "../../../lib/core/brands.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { NO_COUNTER, OF_SNAT } from "../counters.js";
-import type { FlowOffload } from "../flows/flow-offload.js";
+import type { FlowOffload } from "../offload/flow-offload.js";
 import { HALF_OPEN } from "../flows/nat-queues.js";
 import { type ClientCounts, ClientSample } from "./client-sample.js";
 import type { RecordParts } from "./flow-record.js";

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// The endpoints to which the kernel begins flows (`agent/dataplane/flows/kernel-endpoints.ts`). An endpoint is a port
+// The endpoints to which the kernel begins flows (`agent/dataplane/offload/kernel-endpoints.ts`). An endpoint is a port
 // of a VIP at one backend, or a *part* of a port range. The agent splits all ranges of a host at the same ports, so one
 // array maps any port to the first port of its part. Map keys contain that first port.
 #pragma once

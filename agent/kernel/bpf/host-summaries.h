@@ -7,7 +7,7 @@
 //
 // A segment is regular if it is in sequence and acknowledges nothing unsent. After an irregular one, each segment of
 // the connection gets its own record, so only the agent decides about resets, losses and forgeries.
-// `agent/dataplane/flows/segment-summary.ts` reads the summaries. In each pair, [0] is the wire and [1] the backend.
+// `agent/dataplane/offload/segment-summary.ts` reads the summaries. In each pair, [0] is the wire and [1] the backend.
 #pragma once
 #include "host.h"
 

@@ -17,7 +17,7 @@ import { mixWords } from "../../../lib/dataplane/flow-hash.js";
 import { MEMBER_UP, memberIdOf, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { tagOf } from "../../../lib/packet/backend-tag.js";
-import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "../offload/kernel-memory.js";
 import type { MemberTable } from "../members.js";
 import type { Pool } from "../pool-table.js";
 import { FULL_SHARE, SlowStart } from "./slow-start.js";

@@ -15,7 +15,7 @@ import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { TCP_FIN, TCP_RST } from "../../../lib/packet/tcp.js";
 import { FIRST_BYTES_MAX } from "../handshakes.js";
-import { KERNEL_LAYOUT, type KernelMemory } from "../kernel-memory.js";
+import { KERNEL_LAYOUT, type KernelMemory } from "../offload/kernel-memory.js";
 import type { MemberLoads } from "./member-loads.js";
 
 const { cached_syn: RECORD } = KERNEL_LAYOUT;

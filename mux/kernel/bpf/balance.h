@@ -10,8 +10,8 @@
 #include "mux.h"
 
 // Maximum numbers of probes in one hash table search.
-#define VIP_PROBES_MAX 32 // `mux/dataplane/kernel-vips.ts`
-#define PORT_PROBES_MAX 4 // `mux/dataplane/kernel-ports.ts`
+#define VIP_PROBES_MAX 32 // `mux/dataplane/offload/kernel-vips.ts`
+#define PORT_PROBES_MAX 4 // `mux/dataplane/offload/kernel-ports.ts`
 
 #define RANGE_SHIFT 3 // `lib/dataplane/layouts.ts`
 

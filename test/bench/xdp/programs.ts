@@ -11,7 +11,7 @@ import { BpfObject, runXdp } from "../../../lib/linux/bpf/bpf.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_ACK, TCP_SYN } from "../../../lib/packet/tcp.js";
 import { GRE_IN_UDP } from "../../../lib/packet/tunnel.js";
-import { NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
+import { NO_ROUTE } from "../../../mux/dataplane/offload/kernel-tables.js";
 import { createMuxDataplane, type MuxDataplane } from "../../../mux/dataplane/mux-dataplane.js";
 import { largestSizes, smallestSizes } from "../../../mux/dataplane/table-sizes.js";
 import { bareHop, HOP_KIND } from "../../../mux/kernel/hop-table.js";

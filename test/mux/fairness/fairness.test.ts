@@ -4,7 +4,7 @@ import { dropThreshold, fairShares, type Demand } from "../../../mux/fairness/fa
 import { Fairness } from "../../../mux/fairness/fairness.js";
 import { HeavyHitters } from "../../../mux/fairness/heavy-hitters.js";
 import { OverloadDetector } from "../../../mux/fairness/overload.js";
-import type { KernelTables } from "../../../mux/dataplane/kernel-tables.js";
+import type { KernelTables } from "../../../mux/dataplane/offload/kernel-tables.js";
 import { VipTable } from "../../../mux/dataplane/vip-table.js";
 import { formatWords } from "../../../lib/packet/address-words.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";

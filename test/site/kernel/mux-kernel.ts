@@ -7,7 +7,7 @@ import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.j
 import { programFile } from "../../../lib/linux/bpf/bpf.js";
 import type { Env } from "../../../lib/runtime/env.js";
 import type { FabricIoConfig } from "../../../mux/config.js";
-import { NO_ROUTE } from "../../../mux/dataplane/kernel-tables.js";
+import { NO_ROUTE } from "../../../mux/dataplane/offload/kernel-tables.js";
 import type { MuxDataplane } from "../../../mux/dataplane/mux-dataplane.js";
 import { largestSizes } from "../../../mux/dataplane/table-sizes.js";
 import type { LoadOptions } from "../../../mux/kernel/load-programs.js";

@@ -30,14 +30,14 @@ import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { hasPorts } from "../../../lib/packet/parse.js";
 import { BEGUN, type HostCounters, OF_SNAT } from "../counters.js";
 import type { DirectFlows } from "../flows/direct-flows.js";
-import type { FlowOffload } from "../flows/flow-offload.js";
-import type { KernelRules } from "../flows/kernel-rules.js";
+import type { FlowOffload } from "./flow-offload.js";
+import type { KernelRules } from "./kernel-rules.js";
 import type { NatFlow } from "../flows/nat-flow.js";
 import { type NatState, OUTBOUND } from "../flows/nat-state.js";
 import { isAborted } from "../flows/tcp-track.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
-import { type SnatPolicyParts, type Circumstances, SnatPolicies } from "./snat-policies.js";
-import { isOver, offerOf } from "./reuse-terms.js";
+import { type SnatPolicyParts, type Circumstances, SnatPolicies } from "../snat/snat-policies.js";
+import { isOver, offerOf } from "../snat/reuse-terms.js";
 
 /** Minimum and maximum time in ms between two searches for sessions without an entry (B3). */
 const SEARCH_MS = { min: 250, max: 60_000 };

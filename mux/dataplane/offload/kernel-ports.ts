@@ -8,10 +8,10 @@
  * (K2) A bucket counts the records that overflowed from it. If there are any, a search continues in the next bucket.
  *      After four such buckets the program leaves the packet to the pipeline.
  */
-import { mixWords } from "../../lib/dataplane/flow-hash.js";
-import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { inWords, WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import { inWords, WORD_BYTES } from "../../../lib/dataplane/struct-layout.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { KernelMemory } from "./kernel-memory.js";
 
 const BUCKET = inWords(MUX_BPF.structs.port_bucket);

@@ -2,9 +2,9 @@
  * The VIPs by address, for the kernel's program (`find_vip` in `mux/kernel/bpf/balance.h`): open addressing in shared
  * memory. A record never moves, and its id is written last, so a concurrent look-up by the program cannot miss it.
  */
-import { mixWords } from "../../lib/dataplane/flow-hash.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import type { AddressWords } from "../../lib/packet/ipv6.js";
+import { mixWords } from "../../../lib/dataplane/flow-hash.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 
 const VIP = KERNEL_LAYOUT.vip_address;

@@ -16,18 +16,18 @@ import { END_RANGE_GONE, endOf } from "../records/flow-ends.js";
 import type { RecordParts } from "../records/flow-record.js";
 import { NO_COUNTER, OF_CLIENTS, OF_SNAT } from "../counters.js";
 import { isEvictable, type SourcePorts } from "../carrier/source-ports.js";
-import type { FlowCopy } from "./flow-copy.js";
-import type { FlowLife } from "./flow-life.js";
+import type { FlowCopy } from "../flows/flow-copy.js";
+import type { FlowLife } from "../flows/flow-life.js";
 import type { FlowOffload } from "./flow-offload.js";
-import { NatFlow } from "./nat-flow.js";
-import { CLOSING, ESTABLISHED, HALF_OPEN, UDP_ACTIVE } from "./nat-queues.js";
-import { INBOUND, OUTBOUND } from "./nat-state.js";
+import { NatFlow } from "../flows/nat-flow.js";
+import { CLOSING, ESTABLISHED, HALF_OPEN, UDP_ACTIVE } from "../flows/nat-queues.js";
+import { INBOUND, OUTBOUND } from "../flows/nat-state.js";
 import type { EndpointMappings } from "../snat/endpoint-mappings.js";
-import type { KernelSnat } from "../snat/kernel-snat.js";
+import type { KernelSnat } from "./kernel-snat.js";
 import { isOver } from "../snat/reuse-terms.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
-import { hasFin, restoreEstablished } from "./tcp-track.js";
+import { hasFin, restoreEstablished } from "../flows/tcp-track.js";
 
 /** Time in ms after the Managers' first view in which declared ranges may still appear in the tables. */
 const PORTS_DUE_MS = 10_000;

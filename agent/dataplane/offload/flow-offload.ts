@@ -39,16 +39,16 @@ import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { Addresses } from "../tables/addresses.js";
 import { isEvictable, type SourcePorts } from "../carrier/source-ports.js";
 import { type HostCounters, NO_COUNTER } from "../counters.js";
-import type { DirectFlows } from "./direct-flows.js";
+import type { DirectFlows } from "../flows/direct-flows.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
-import { NatFlow } from "./nat-flow.js";
-import { CLOSING } from "./nat-queues.js";
-import { INBOUND, type NatState } from "./nat-state.js";
+import { NatFlow } from "../flows/nat-flow.js";
+import { CLOSING } from "../flows/nat-queues.js";
+import { INBOUND, type NatState } from "../flows/nat-state.js";
 import { OffloadRecords } from "./offload-records.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
-import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackOffloadedAcks, trackLostEnds } from "./tcp-track.js";
+import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackOffloadedAcks, trackLostEnds } from "../flows/tcp-track.js";
 
 /** A flow is offloaded at once after this many packets, else after `PENDING_MS`. Most connections end earlier. */
 const PACKETS_MIN = 16;
@@ -76,7 +76,7 @@ export class FlowOffload {
   readonly kernelStats: KernelStats;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
-  /** Outbound flows that the kernel translates already (`snat/kernel-snat.ts`). */
+  /** Outbound flows that the kernel translates already (`kernel-snat.ts`). */
   kernelSnat: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
   readonly #parts: OffloadParts;

@@ -17,35 +17,35 @@ import {
   isOfReturn,
   otherOfCookie,
   otherPortOf,
-} from "../../lib/dataplane/kernel-ports.js";
-import { LoggedBatch } from "../../lib/dataplane/logged-batch.js";
-import { type PacketBatch, WIRE_LINK } from "../../lib/dataplane/packet-batch.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
-import { NO_FAULT } from "../../lib/packet/fault.js";
-import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
-import { hasTcpData, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
-import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
-import { innerLength, innerOffset, tunnelledFamily } from "../../lib/packet/tunnel.js";
-import { NO_COUNTER } from "./counters.js";
-import type { DipChoice } from "./dip-choice.js";
-import type { Redispatch } from "./dispatch/redispatch.js";
-import type { FlowLife } from "./flows/flow-life.js";
-import type { InboundEntries } from "./flows/inbound-entries.js";
-import { INBOUND } from "./flows/nat-state.js";
-import { endIfOutdated, hasLostEndpoint, usesEntry } from "./flows/reused-entries.js";
-import { SegmentSummary } from "./flows/segment-summary.js";
-import type { StickyClients } from "./flows/sticky-clients.js";
-import type { PinnedFlowReporter } from "./flows/pinned-flows.js";
-import { isAborted, isReturned, restoreEstablished } from "./flows/tcp-track.js";
-import { FROM_FABRIC, FROM_BACKEND, FROM_MUX, FROM_UNKNOWN, HostPacket } from "./host-packet.js";
-import type { HostParts } from "./host-parts.js";
-import { END_REPLACED, endOf } from "./records/flow-ends.js";
-import { BACKEND, REMOTE } from "./records/flow-history.js";
-import type { SecondChance } from "./second-chance.js";
-import { takeRaisedTtl } from "./shared-address.js";
-import type { Outbound } from "./snat/outbound.js";
-import { tunnelMss } from "./tunnel-mss.js";
-import { CONTINUE } from "./verdict.js";
+} from "../../../lib/dataplane/kernel-ports.js";
+import { LoggedBatch } from "../../../lib/dataplane/logged-batch.js";
+import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
+import { NO_FAULT } from "../../../lib/packet/fault.js";
+import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import { hasTcpData, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../../lib/packet/parse.js";
+import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
+import { innerLength, innerOffset, tunnelledFamily } from "../../../lib/packet/tunnel.js";
+import { NO_COUNTER } from "../counters.js";
+import type { DipChoice } from "../dip-choice.js";
+import type { Redispatch } from "../dispatch/redispatch.js";
+import type { FlowLife } from "../flows/flow-life.js";
+import type { InboundEntries } from "../flows/inbound-entries.js";
+import { INBOUND } from "../flows/nat-state.js";
+import { endIfOutdated, hasLostEndpoint, usesEntry } from "../flows/reused-entries.js";
+import { SegmentSummary } from "./segment-summary.js";
+import type { StickyClients } from "../flows/sticky-clients.js";
+import type { PinnedFlowReporter } from "../flows/pinned-flows.js";
+import { isAborted, isReturned, restoreEstablished } from "../flows/tcp-track.js";
+import { FROM_FABRIC, FROM_BACKEND, FROM_MUX, FROM_UNKNOWN, HostPacket } from "../host-packet.js";
+import type { HostParts } from "../host-parts.js";
+import { END_REPLACED, endOf } from "../records/flow-ends.js";
+import { BACKEND, REMOTE } from "../records/flow-history.js";
+import type { SecondChance } from "../second-chance.js";
+import { takeRaisedTtl } from "../shared-address.js";
+import type { Outbound } from "../snat/outbound.js";
+import { tunnelMss } from "../tunnel-mss.js";
+import { CONTINUE } from "../verdict.js";
 
 export interface TrackerStages {
   readonly life: FlowLife;

@@ -7,7 +7,7 @@ import { hasManyPorts, type HostEndpointItem, hostItemKey } from "../../../lib/d
 import { KERNEL_ENDPOINTS_MAX, type KernelEndpoint } from "../../../lib/dataplane/offloaded-flow.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { HostTables } from "../tables/tables.js";
-import { EndpointDescriber, type SourcesOf, takesFlows } from "./endpoint-describer.js";
+import { EndpointDescriber, type SourcesOf, takesFlows } from "../flows/endpoint-describer.js";
 
 /**
  * Time in ms for which an endpoint stays with the pipeline after its backend port has changed, even if it was removed

@@ -11,16 +11,16 @@
  * The kernel reads while this process writes, so the word that makes a record valid is written last. Packets whose
  * records do not fit these tables go to the pipeline.
  */
-import { CANDIDATES_MAX } from "../../lib/dataplane/candidates.js";
-import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
-import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../lib/dataplane/mux-items.js";
-import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
+import { CANDIDATES_MAX } from "../../../lib/dataplane/candidates.js";
+import { DISTRIBUTION_FIVE_TUPLE } from "../../../lib/dataplane/flow-hash.js";
+import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import type { MuxNatItem, MuxRuleItem, MuxSnatItem } from "../../../lib/dataplane/mux-items.js";
+import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { KernelPorts, NO_OPTIONS } from "./kernel-ports.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "./kernel-memory.js";
 import { KernelVips } from "./kernel-vips.js";
-import type { Pool } from "./pool-table.js";
-import { ENTRIES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "./table-sizes.js";
+import type { Pool } from "../pool-table.js";
+import { ENTRIES_PER_VIP, PORTS_PER_BUCKET, type TableSizes } from "../table-sizes.js";
 
 const { RULE_PORT, NAT_PORT, SNAT_RANGE, DIP_SLOT } = MUX_BPF.enums.port_kind;
 const { NO_TABLE, MAGLEV_TABLE, RESTING_MEMBERS } = MUX_BPF.enums.pool_table;

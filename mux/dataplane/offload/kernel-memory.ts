@@ -1,7 +1,7 @@
 /** The memory that the pipeline and the programs of a MUX share, and its layout (`kernel-tables.ts`). */
-import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import { inWords } from "../../lib/dataplane/struct-layout.js";
-import type { MapName, TableSizes } from "./table-sizes.js";
+import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import { inWords } from "../../../lib/dataplane/struct-layout.js";
+import type { MapName, TableSizes } from "../table-sizes.js";
 
 /**
  * The shared arrays. Each has the length of its largest size, and the programs see as much of its beginning as `sizes`

@@ -14,10 +14,10 @@
  *
  * Numbers are 32-bit words in host byte order; counters have two words.
  */
-import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
-import type { PathMtus } from "../../lib/dataplane/path-mtu.js";
-import { WORD_BYTES } from "../../lib/dataplane/struct-layout.js";
-import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../lib/packet/tunnel.js";
+import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
+import type { PathMtus } from "../../../lib/dataplane/path-mtu.js";
+import { WORD_BYTES } from "../../../lib/dataplane/struct-layout.js";
+import { GRE_IN_UDP, IP_IN_IP, overheadBytes } from "../../../lib/packet/tunnel.js";
 import {
   KERNEL_LAYOUT,
   type KernelMemory,
@@ -25,8 +25,8 @@ import {
   NEW_FLOWS_PER_QUEUE,
   SAMPLES_PER_QUEUE,
 } from "./kernel-memory.js";
-import { QUEUE_BLOCK } from "./table-sizes.js";
-import { PendingFlows } from "./pending-flows.js";
+import { QUEUE_BLOCK } from "../table-sizes.js";
+import { PendingFlows } from "../pending-flows.js";
 
 export * from "./kernel-memory.js";
 
