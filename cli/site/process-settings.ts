@@ -5,7 +5,6 @@
 import type { z } from "zod";
 import { agentSettings } from "../../agent/settings.js";
 import { endpointText } from "../../lib/core/address.js";
-import type { IpAddress } from "../../lib/core/brands.js";
 import { isMapping } from "../../lib/objects/unchecked.js";
 import { managerSettings } from "../../manager/settings.js";
 import { muxSettings } from "../../mux/settings.js";
@@ -58,7 +57,7 @@ export const serversWith = (site: Site, role: Role): readonly Server[] =>
 const managersOf = (site: Site): readonly Server[] =>
   [...serversWith(site, "manager")].sort((a, b) => (a.nodeId ?? 0) - (b.nodeId ?? 0));
 
-const endpoint = ({ address }: Server, port: number): string => endpointText(address as IpAddress, port);
+const endpoint = ({ address }: Server, port: number): string => endpointText(address, port);
 
 /** API addresses of all Managers. */
 export const managerAddresses = (site: Site): readonly string[] =>
