@@ -11,7 +11,7 @@
 import { AnantaError } from "../lib/core/errors.js";
 import { type Env, sleep } from "../lib/runtime/env.js";
 import { hex } from "../lib/core/hex.js";
-import { type ManagerApi, type PortBlock, type TransportProtocol } from "./control/manager-api.js";
+import type { ManagerApi, PortBlock, TransportProtocol } from "./control/manager-api.js";
 import { GrantLedger } from "./ownership.js";
 import { FixedSchedule } from "./fixed-schedule.js";
 

@@ -8,7 +8,7 @@
  * "truncated". Ports are 0 for protocols other than TCP, UDP and ICMP.
  */
 import { FAULT, NO_FAULT } from "./fault.js";
-import { type PacketHeader } from "./header.js";
+import type { PacketHeader } from "./header.js";
 import { ICMP_HEADER_BYTES, ICMP_ID, parseIcmp } from "./icmp.js";
 import {
   FRAGMENT_OFFSET_MASK,

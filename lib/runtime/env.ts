@@ -6,7 +6,7 @@
  * There are two implementations: `lib/runtime/node/` (real) and `test/kit/` (virtual). A crash is an environment that
  * never calls back again.
  */
-import { type AbstractLevel, type AbstractBatchOptions } from "abstract-level";
+import type { AbstractBatchOptions, AbstractLevel } from "abstract-level";
 import type { AnantaError } from "../core/errors.js";
 import type { IpAddress } from "../core/brands.js";
 import type { Identity } from "../core/identity.js";

@@ -8,7 +8,7 @@ import type { ObjectRef } from "../../lib/objects/kinds.js";
 import { type CallContext, sleep } from "../../lib/runtime/env.js";
 import { checkName } from "../projection/registration.js";
 import type { ReplicaView } from "../replica-view.js";
-import { type Command } from "../state/commands/commands.js";
+import type { Command } from "../state/commands/commands.js";
 import { isPool } from "../state/vip-map.js";
 import { budget, commit } from "./commit.js";
 import { hostConnections } from "./flows/host-connections.js";

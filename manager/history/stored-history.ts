@@ -3,7 +3,7 @@
  * failure nothing more is written, and the replica continues without the history.
  */
 import { AnantaError } from "../../lib/core/errors.js";
-import { type Clock, type Log, type Store, type Timer, type Disk } from "../../lib/runtime/env.js";
+import type { Clock, Log, Store, Timer, Disk } from "../../lib/runtime/env.js";
 import { type HistoryRecord, readRecords } from "./records.js";
 
 /**

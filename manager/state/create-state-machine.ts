@@ -8,7 +8,7 @@ import type { LogIndex, PoolId, VipId } from "../../lib/core/brands.js";
 import { chooseAddresses } from "./addresses/choice.js";
 import { addressUsage } from "./addresses/pools.js";
 import { Problems } from "./apply/problems.js";
-import { type ApplyContext } from "./apply/outcome.js";
+import type { ApplyContext } from "./apply/outcome.js";
 import { applySubmitted } from "./apply/index.js";
 import { mayDemote, settleActive } from "./apply/active-members.js";
 import { endDrains } from "./apply/drains.js";

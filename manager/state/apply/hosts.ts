@@ -20,7 +20,7 @@ import * as field from "../commands/command-fields.js";
 import { defineCommand, type FieldsOf } from "../commands/command-table.js";
 import { DECLARED_DIP, type DeclaredDip } from "../commands/dip-codec.js";
 import { formerBootsAfter } from "../former-boots.js";
-import { type DipRecord } from "../dip-table.js";
+import type { DipRecord } from "../dip-table.js";
 import { byNumber } from "../order.js";
 import {
   END_RANGE,

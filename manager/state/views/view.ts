@@ -3,7 +3,7 @@
  * were last taken. Port ranges are also items of the view, but the allocator stores them; `rangePut` and `rangeRemoved`
  * only report their changes.
  */
-import { type Digest } from "../../../lib/dataplane/digest.js";
+import type { Digest } from "../../../lib/dataplane/digest.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 import { type GroupItems, ItemGroup, type ItemSink, type PackedItems } from "./item-group.js";
