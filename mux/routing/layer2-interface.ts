@@ -28,7 +28,7 @@ const ANSWERS_MIN = 2;
 
 /** Answers neighbours for addresses, see lib/linux/network/address-responder.ts. */
 export interface NeighbourResponder {
-  answerFor(addresses: readonly IpAddress[], defended: readonly IpAddress[]): void;
+  answerFor(addresses: readonly IpAddress[], defended: readonly IpAddress[], held: readonly IpAddress[]): void;
   announce(addresses: readonly IpAddress[]): void;
   othersWith(addresses: readonly IpAddress[]): Promise<ReadonlyMap<IpAddress, string>>;
   close(): void;
@@ -137,7 +137,7 @@ export class Layer2Interface {
 
   #answer(): void {
     this.held = [...this.#served, ...[...this.#unserved].flatMap(([vip, { isAnswered }]) => (isAnswered ? vip : []))];
-    this.#responder.answerFor([...this.held, ...this.#leaving.keys()], [...this.#served]);
+    this.#responder.answerFor([...this.held, ...this.#leaving.keys()], [...this.#served], this.held);
   }
 
   #tell(vips: readonly IpAddress[]): void {

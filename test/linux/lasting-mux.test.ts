@@ -182,12 +182,17 @@ describe.skipIf(!isRoot)("a MUX without a running process (needs root)", () => {
     expect(await answersTo(...announcements, ...questions)).toEqual([]);
   });
 
-  it.each(VIPS)("gives %s up at its next answer if the announcement was lost", async (vip) => {
+  it.each(
+    VIPS.flatMap((vip) => [
+      { vip, how: "defends", defended: [vip] },
+      { vip, how: "only holds", defended: [] },
+    ]),
+  )("gives $vip up to a MUX that $how it, if the announcement was lost", async ({ vip, defended }) => {
     await start();
     kill();
     const peer = new AddressResponder("far");
     undo.push(() => peer.close());
-    peer.answerFor([vip]);
+    peer.answerFor([vip], defended, [vip]);
     expect(await answersTo(questionFor(vip))).toHaveLength(2);
     await eventually(async () => expect(await answersTo(questionFor(vip))).toEqual([]));
   });

@@ -63,6 +63,7 @@ export class AddressResponder {
   readonly #buffer = new Uint8Array(FRAME_BYTES);
   #addresses: ReadonlySet<IpAddress> = new Set();
   #defended: ReadonlySet<IpAddress> = new Set();
+  #held: ReadonlySet<IpAddress> = new Set();
   /** For each running `othersWith`: the MAC that has claimed each address so far, or null. */
   readonly #claims = new Set<Map<IpAddress, string | null>>();
   /** Sockets that have joined the solicited-node multicast groups of the IPv6 addresses. */
@@ -87,10 +88,12 @@ export class AddressResponder {
 
   /**
    * Answers for exactly these addresses from now on. Duplicate-address probes (`othersWith`) are answered only for
-   * `defended`, which is then announced too: neighbours may have learned the prober's MAC.
+   * `defended`, which is then announced too: neighbours may have learned the prober's MAC. `held`: the addresses that
+   * are not being handed over. They are announced when the kernel of a hung or killed MUX answers for them.
    */
-  answerFor(addresses: readonly IpAddress[], defended = addresses): void {
+  answerFor(addresses: readonly IpAddress[], defended = addresses, held = defended): void {
     this.#defended = new Set(defended);
+    this.#held = new Set(held);
     this.#addresses = new Set(addresses);
     this.#kernel?.answerFor(this.#link, this.#addresses);
     this.#joinGroups(addresses.filter((address) => familyOf(address) === "ipv6").map(solicitedNodeGroup));
@@ -163,7 +166,7 @@ export class AddressResponder {
       throw caught;
     }
     this.#groups = null;
-    this.answerFor([...this.#addresses], [...this.#defended]);
+    this.answerFor([...this.#addresses], [...this.#defended], [...this.#held]);
     for (const timer of this.#telling) clearTimeout(timer);
     this.#telling = TELL_AT_MS.map((delayMs) => setTimeout(() => this.announce([...this.#addresses]), delayMs));
   }
@@ -184,7 +187,7 @@ export class AddressResponder {
   #claimed({ address, mac, isBroadcastAnswer }: NeighbourClaim): void {
     for (const claims of this.#claims) if (claims.has(address)) claims.set(address, mac);
     // The sender is a MUX's eBPF program without a running process, which missed our announcement (mux-neighbours.h).
-    if (isBroadcastAnswer && this.#defended.has(address)) this.announce([address]);
+    if (isBroadcastAnswer && this.#held.has(address)) this.announce([address]);
   }
 
   #answer(question: NeighbourQuestion): void {
