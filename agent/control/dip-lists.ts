@@ -44,11 +44,11 @@ export class DipLists {
   readonly #options: DipListsOptions;
   /** True if the Managers accept lists, according to the latest welcome or heartbeat; null: none has arrived. */
   #takesLists: boolean | null = null;
-  /** Newest revision that was confirmed, and the newest that needs no further hello. */
+  /** Newest confirmed revision. `#greeted`: newest revision that needs no new hello to reach the Managers. */
   #confirmed = 0;
   #greeted = 1;
   #hasLost = false;
-  /** Addresses of the server in the latest list, and its revision. */
+  /** Addresses of the server in the latest list. `#listedRevision`: the revision of that list. */
   #listed: readonly string[] = [];
   #listedRevision = 0;
   #lookAtMs = 0;

@@ -73,7 +73,7 @@ export async function backendSockets(host: CheckedHost, dipId: DipId): Promise<a
   };
 }
 
-/** Returns the ports behind IPv4 VIPs at which the backend listens on IPv6 only: it refuses a test connection. */
+/** Returns the ports behind IPv4 VIPs that have only an IPv6 listener, and that refuse a test connection. */
 async function ipv6OnlyPorts(
   host: CheckedHost,
   dipId: DipId,

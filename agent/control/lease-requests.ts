@@ -13,7 +13,7 @@ import type { MemberGates } from "../dataplane/tables/member-gates.js";
 
 /** Interval of requests in ms. A lease survives four lost requests, which is longer than an election takes. */
 const RENEW_MS = 400;
-/** Time in ms for which the active replica may answer later than the standby. */
+/** Time in ms for which the active replica may lag behind the standby's answer before the standby replaces it. */
 const LAG_MS = 300;
 
 export class LeaseRequests {

@@ -27,7 +27,7 @@ const SESSION_REST_MS = 300_000;
 
 export type RequestBody =
   | { readonly kind: "allocate"; readonly ports: number; readonly groupId?: number }
-  /** These ranges were stopped, and removed from the durable record. */
+  /** Gives ranges back. The host has stopped them, and removed them from the durable record. */
   | { readonly kind: "release"; readonly ranges: readonly HeldRange[] };
 
 export interface OpenRequest {

@@ -84,9 +84,9 @@ export const RESERVE_POLICY: Omit<ReservePolicy, "aheadMs"> = {
 
 /** Maximum random extension of a pause that the Managers have specified, as a fraction. */
 const JITTER = 0.25;
-/** Maximum number of ranges in one release, which names at most as many blocks. Half a VIP returns in 4 s. */
+/** Maximum number of ranges in one release request. At one request per second, half a VIP's ports take 4 s. */
 const RELEASE_MAX = 1_024;
-/** Number of unused accounts above which they are deleted. Each new pod creates some. */
+/** Number of unused `Account`s (state per DIP and protocol) above which they are deleted. Each new pod adds some. */
 const SPARE_ACCOUNTS = 1_024;
 /** Limit of the factor by which `resume` widens its random delay after repeated refusals. */
 const RESUME_SLOWEST = 25;

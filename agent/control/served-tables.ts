@@ -18,7 +18,7 @@ export interface ServedTablesOptions {
 
 export class ServedTables {
   readonly #options: ServedTablesOptions;
-  /** All DIPs of the view by the key of their item, and the backends of those in the tables. */
+  /** All DIPs of the view by item key. `#backends`: the backend of each DIP that is in the tables. */
   #dips: ReadonlyMap<string, HostDipItem> = new Map();
   #backends: ReadonlyMap<DipId, DipConfig> = new Map();
   /** Items of the view that are not in the tables, by key. */

@@ -8,7 +8,7 @@ import type { Env } from "../../lib/runtime/env.js";
 /** Maximum number of backends that the protocol allows. */
 const BACKENDS_MAX = 1_024;
 
-/** Answers a heartbeat of the replica on the stream. */
+/** Sends the backends' traffic counters to a replica whose heartbeat has asked for them. */
 export function reportTraffic(
   env: Pick<Env, "clock" | "cpuMs">,
   stream: ReplicaStream<ananta.v1.AgentToManager.$Properties>,

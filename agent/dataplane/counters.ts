@@ -6,7 +6,7 @@ import { RecordTable } from "../../lib/dataplane/record-table.js";
 import { COUNT_NAMES, type Counts, countsOf } from "../../lib/dataplane/traffic-counts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 
-/** Counter of flows without a VIP, and of those that the table has no room for. */
+/** Counter index of uncounted flows: those without a VIP, and those for which the counter table has no room. */
 export const NO_COUNTER = 0xffff_ffff;
 
 // Kinds of flows. Each has its own counter for a VIP and a DIP.
@@ -14,7 +14,7 @@ export const OF_CLIENTS = 0;
 export const OF_OTHER_REGIONS = 1;
 export const OF_SNAT = 2;
 
-/** Numbers in one counter. */
+/** Number of values in one counter: one for each of `COUNT_NAMES`. */
 const STRIDE = COUNT_NAMES.length;
 const PACKETS = COUNT_NAMES.indexOf("packetsIn");
 const BYTES = COUNT_NAMES.indexOf("bytesIn");

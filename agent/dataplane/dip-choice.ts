@@ -132,7 +132,7 @@ export class DipChoice {
     flow.ports = (remotePort << 16) | vipPort;
   }
 
-  /** With `NOT_FOUND` the packet stays at the first DIP of its locator, where it finds no endpoint. */
+  /** Assigns the packet to the DIP in `slot`. `NOT_FOUND` leaves it at its locator's first DIP, without an endpoint. */
   #assign(packet: HostPacket, slot: number): void {
     if (slot !== NOT_FOUND) this.#parts.tables.assign(packet, slot);
   }

@@ -279,7 +279,7 @@ export class FromBackend {
     const { inner, dipId, flow } = packet;
     const created = inbound.createForReply(packet, endpoint, nowMs);
     if (created !== CONTINUE) {
-      // The backend would repeat its SYN-ACK until the other entry is gone.
+      // Another entry has the flow's ports. Without a reset the backend would repeat its SYN-ACK until that is gone.
       if (inner.protocol === PROTOCOL_TCP && (inner.tcpFlags & TCP_SYN) !== 0) answerReset(packet, dipId, out);
       return created;
     }

@@ -38,7 +38,7 @@ export interface HealthCheckHost {
   letsHostIn(dipId: DipId, port: number): boolean;
   /** Returns the age in ms of the oldest flow of datagrams through a VIP, by DIP. Examines all flows. */
   oldestDatagramFlows(nowMs: number): ReadonlyMap<number, number>;
-  /** Call this when a former member fails its health check. Its UDP flows move where it accepts no new flows. */
+  /** Call this when a former member fails its health check. MUXes then move its UDP flows to other members. */
   backendFailed(dipId: DipId, nowMs: number): void;
   /** Returns the checks that start now. Call it with every tick. */
   dueChecks(nowMs: number): readonly PortCheck[];

@@ -71,7 +71,7 @@ export class HostAnswers {
   #format: TunnelFormat = IP_IN_IP;
   /** Time in ms at which a MUX last asked for IP-in-IP between hosts. */
   #ipInIpAtMs = -Infinity;
-  /** Members that were last reported as down, and the time in ms of that. */
+  /** Members that were last reported as down. `#reportedAtMs`: the time of that report. */
   #reported = NO_MEMBERS;
   #reportedAtMs = -Infinity;
   readonly #gates: MemberGates;

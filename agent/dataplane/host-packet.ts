@@ -19,7 +19,7 @@ import { NatFlow } from "./flows/nat-flow.js";
 // Values of `HostPacket.origin`.
 /** A backend of this host sent the packet. */
 export const FROM_BACKEND = 0;
-/** Not encapsulated: another backend inside sent the packet, or a router. */
+/** The packet is not encapsulated: another backend inside the site sent it, or a router. */
 export const FROM_FABRIC = 1;
 export const FROM_MUX = 2;
 /** An owner of the flow's Maglev slot forwarded the packet (`second-chance.ts`). */

@@ -251,7 +251,7 @@ export class IcmpErrors {
     let quotedSum = sumBefore;
     const words = isIpv6 ? 4 : 1;
     for (let word = 0; word < words; word++) {
-      const value = after[4 - words + word]!; // of four
+      const value = after[4 - words + word]!; // an address has four words
       const before = view.getInt32(about + word * 4);
       view.setInt32(about + word * 4, value);
       sum = updateDoubleWord(sum, before, value);

@@ -24,7 +24,7 @@ export function buildDatagram(fields: Omit<FlowFields, "source" | "destination">
   return inFamily(fields, PROTOCOL_UDP, (source, destination) => buildUdpPacket({ ...fields, source, destination }));
 }
 
-/** For IPv6, the IPv4 builder makes the transport part. `buildIpv6Packet` computes its checksum again. */
+/** Builds a packet in the family of its ends. IPv6 takes the transport part from `build`, with a new checksum. */
 function inFamily(
   { source, destination }: Ends,
   protocol: number,

@@ -5,7 +5,7 @@ import { TCP_HEADER_BYTES } from "../../lib/packet/tcp.js";
 import { GRE_IN_UDP, overheadBytes } from "../../lib/packet/tunnel.js";
 
 /**
- * There is room for the longer format of the tunnel, so that MUXes may change the format while a connection is open. Of
+ * Returns the MSS in bytes. It leaves room for the longer tunnel format, since MUXes may switch formats at any time. Of
  * 1,500 bytes 1,428 remain with IPv4 in IPv4, 1,408 with mixed families, and 1,388 with IPv6 in IPv6.
  */
 export function tunnelMss(mtuBytes: number, hasIpv6Locator: boolean, innerFamily: number): number {

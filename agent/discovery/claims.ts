@@ -20,7 +20,7 @@ export interface Claims {
   readonly holder: string | undefined;
 }
 
-/** `isForeign` gets the index of an interface, and returns true for the uplink and those of listed backends. */
+/** The container that gets the address, or null. `isForeign`: true for links of the uplink and listed backends. */
 export function ownerOf(
   { address, containers, holder }: Claims,
   view: NetworkView,
@@ -39,5 +39,5 @@ export function ownerOf(
   return isBehindRouter || leadsToOthers || isForeign(hop.link) ? null : (containers[0] ?? null);
 }
 
-/** Kinds of interfaces that never lead to a container that is not attached to them. "": a physical NIC. */
+/** Kinds of interfaces that lead only to the containers attached to them (rule 3). "": a physical NIC. */
 const OF_OTHERS: ReadonlySet<string> = new Set(["", "bond", "vlan", "bridge", "netkit"]);

@@ -25,7 +25,7 @@ const WAITING_PAUSE_MAX_MS = 1_000;
 const PAUSE_MAX_MS = 30_000;
 /** Age in ms assumed for the veths that exist at the start, so that they are not polled as often as new ones. */
 const START_AGE_MS = 8_000;
-/** Maximum age in ms of the cached namespaces of processes: normally, and when a veth has had no owner for 1 s. */
+/** Maximum age in ms of the cached namespaces of processes. `OVERDUE_MS` applies while an ownerless veth is 1 s old. */
 const TRUST_MS = 30_000;
 const OVERDUE_MS = 1_000;
 /** Maximum number of veths polled in one event-loop turn, which also forwards packets. Polling takes some ms. */
@@ -33,7 +33,7 @@ const LOOKS_PER_TURN = 32;
 /** Maximum number of addresses of one interface, so that one container cannot use up the DIPs of its host. */
 export const ADDRESSES_MAX = 8;
 
-/** A pair of netkit, which Cilium can use, counts as a veth here. */
+/** True for a veth, and for a netkit device, which Cilium can use in its place. */
 const isVeth = ({ hasVethPeer, kind }: Link): boolean => hasVethPeer || kind === "netkit";
 
 export interface Container extends Owner, Pick<VethPeer, "mac" | "addresses"> {

@@ -42,7 +42,7 @@ export function pathsOf(
   return check.protocol === "udpPort" ? paths.slice(0, 1) : paths;
 }
 
-/** Returns a backend's ports in the rules of all its pools. For a port range, it is the port nearest to `asked`. */
+/** Returns a backend's ports in the rules of all its pools. Of a port range it returns the port nearest to `asked`. */
 export function servedPorts(items: Iterable<HostItem>, dipId: DipId, asked: number): readonly ServedPort[] {
   const served: ServedPort[] = [];
   for (const item of items)

@@ -19,7 +19,7 @@ const STATUSES = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 
 const ascii = (text: string): Uint8Array => new TextEncoder().encode(text);
 const varint = (value: number): number[] => (value < 128 ? [value] : [(value & 127) | 128, ...varint(value >>> 7)]);
-/** A string without Huffman code (RFC 7541 §5.2). */
+/** Encodes an HPACK string literal without Huffman coding (RFC 7541 §5.2). */
 const literal = (text: string): number[] => [
   ...(text.length < 127 ? [text.length] : [127, ...varint(text.length - 127)]),
   ...ascii(text),

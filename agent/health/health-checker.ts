@@ -106,7 +106,7 @@ export const REJECTED_SYN: HealthCheckOutcome = {
   port: "closed",
 };
 
-/** Codes of "destination unreachable" that firewalls send, by family (RFC 1812 §5.2.7.1, RFC 4443 §3.1). */
+/** Codes of "destination unreachable" that firewalls send, by IP version (RFC 1812 §5.2.7.1, RFC 4443 §3.1). */
 const PROHIBITED = { 4: [9, 10, 13], 6: [1, 5, 6] };
 const FRAGMENTATION_NEEDED = 4;
 

@@ -55,7 +55,7 @@ const FORMER_CHECK_MS = 10_000;
 /** Maximum number of packets that wait for room in a batch: a FIN and two resets for each port of a check. */
 const UNSENT_MAX = 3 * HEALTH_CHECK_PORTS.count;
 
-/** Maximum number of health changes kept for all members, and returned for one backend. */
+/** Maximum number of health changes kept for all members. `CHANGES_OF_ONE_MAX`: those returned for one backend. */
 const CHANGES_MAX = 1_000;
 const CHANGES_OF_ONE_MAX = 20;
 
@@ -200,7 +200,7 @@ export class Health {
 
   /** Reports changes, and appends the answers to received packets to `out`. */
   settle(nowMs: number, out: PacketBatch): void {
-    this.#skipOwnDelay(nowMs); // the report lets commands of members time out
+    this.#skipOwnDelay(nowMs); // first, because `#report` ends the members' commands that are past their deadline
     this.#report(nowMs);
     this.#flush(nowMs, out);
   }

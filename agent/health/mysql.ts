@@ -19,7 +19,7 @@ const SALT_BYTES = 20;
 
 /** First bytes of the server's packets. */
 const [OK, MORE, GREETING, OTHER_PLUGIN, ERROR] = [0, 1, 10, 0xfe, 0xff];
-/** LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH. */
+/** The client's capability flags: LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH. */
 const CAPABILITIES = 0x8_8201;
 const UTF8 = 45;
 const QUIT = 1;

@@ -86,7 +86,7 @@ export class RoleChanges {
   #servingSinceMs = 0;
   /** (C5) State of the service according to its check. A failure right after a command counts as "restarting". */
   #service: "unknown" | "passed" | "restarting" | "failed" = "unknown";
-  /** (C5) True until a repeated command ends. Check failures before `#quietUntilMs` do not repeat it once more. */
+  /** (C5) True while a command is being repeated. Check failures until `#quietUntilMs` cause no further repeat. */
   #isRepeating = false;
   #quietUntilMs = 0;
   #nowMs = 0;

@@ -10,7 +10,7 @@ export const carriedIn = (items: Iterable<HostItem>): readonly IpAddress[] => [
   ...new Set([...items].flatMap((item) => (item.kind === "dip" && item.memberId !== undefined ? item.address : []))),
 ];
 
-/** Plan of a host on the built-in network, whose DIPs for the server itself reach all addresses. */
+/** Returns the carrier plan on the built-in network: the sources are `chosen`, or else the server's own DIPs. */
 export function fabricPlan(backends: readonly IpAddress[], dips: readonly DipConfig[], chosen: readonly IpAddress[]) {
   const own = dips.filter(isServer).map(({ address }) => address);
   return planOf(backends, NO_CARRIER_PLAN.ports, (backend) => {

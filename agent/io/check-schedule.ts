@@ -7,7 +7,7 @@ const CHECK_MS = 1_000;
 const SETTLE_MS = 20;
 /** The delay is at least this multiple of the last check's duration, so that checks cannot starve forwarding. */
 const PAUSE_FACTOR = 10;
-/** Routes are costly to compare: every check does so for this many ms after a change, later only once per period. */
+/** Time in ms after a change in which every check compares the routes, which is costly. Later: the interval for it. */
 const ROUTES_MS = 10_000;
 
 export class CheckSchedule {

@@ -54,7 +54,7 @@ interface Plan {
 }
 
 export class EgressReconciler {
-  /** True unless the kernel is known to mark no packets. */
+  /** True while nftables rules may mark packets for outbound NAT. False: it is known that none do. */
   mayMark: boolean;
   readonly #options: EgressReconcilerOptions;
   readonly #table = new NftTable(EGRESS_TABLE);

@@ -10,7 +10,10 @@ import { FLOATING } from "../kernel/host-programs.js";
 
 type Flags = ReadonlyMap<IpAddress, number>;
 
-/** The rest of the map is for backends, for `TunnelledVips`, and for the former entries during a change. */
+/**
+ * Maximum number of floating VIPs in the eBPF map `addresses`. The rest of the map is for backends, for
+ * `TunnelledVips`, and for the former entries during a change.
+ */
 const VIPS_MAX = HOST_BPF.maps.addresses.entries / 4;
 
 export class FloatingVips {

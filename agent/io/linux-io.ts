@@ -311,7 +311,7 @@ export class LinuxIo implements PacketIo {
       const link = batch.links[index]!; // index < count
       const port = link === WIRE_LINK ? this.#wire : this.#paths.portOf(link);
       if (port === undefined) {
-        if (link !== HOST_LINK) this.#lost.no_route++; // the agent has handled packets to the host itself
+        if (link !== HOST_LINK) this.#lost.no_route++; // packets to `HOST_LINK` were consumed, not lost
         continue;
       }
       if (isTunnelOfSegments(batch, index, this.#how)) this.#sendCut(port, batch, index);
@@ -393,7 +393,7 @@ export class LinuxIo implements PacketIo {
     attempt("bridges", "a bridge cannot be served", () =>
       this.#replyPaths.keepBridges(this.#interfaces.all, this.#dips),
     );
-    // An agent whose start fails leaves no table.
+    // Create the quarantine's nftables table only once the uplink is set up, so that a failed start leaves none.
     if (this.#quarantine.hasBegun || !refusals.has(config.interface))
       this.#quarantine.keep(config.interface, this.#dips, this.#interfaces.all);
     this.#paths.connectAll();

@@ -11,7 +11,7 @@ import { SERVER, SHARES_TUNNELS, VIP } from "../kernel/host-programs.js";
 type Flags = ReadonlyMap<IpAddress, number>;
 
 const IP_IN_IP_KINDS: ReadonlySet<string> = new Set(["ipip", "sit", "ip6tnl"]);
-/** The rest of the map is for backends, and for the former entries during a change. */
+/** Maximum number of VIPs in the eBPF map `addresses`. The rest is for backends, and old entries during a change. */
 const VIPS_MAX = HOST_BPF.maps.addresses.entries / 4;
 
 export const hasOwnTunnels = (links: readonly Link[]): boolean =>

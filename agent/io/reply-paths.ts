@@ -46,7 +46,10 @@ export interface ReplyPathsOptions extends Pick<EgressReconcilerOptions, "dipIds
   readonly closing: (server: OwnStack) => void;
 }
 
-/** Null: the host has no backend of this kind. Undefined: not checked yet; an earlier agent may have left programs. */
+/**
+ * Programs and rules for one kind of backend. Null: the host has no such backend. Undefined: not checked yet; an
+ * earlier agent may have left programs.
+ */
 type Kept<Part> = (Part & { readonly rules: RuleReconciler }) | null | undefined;
 
 export class ReplyPaths {

@@ -8,7 +8,7 @@
  * (N3) A route that has worked must be missing for `GRACE_MS`, because network managers replace routes in two steps.
  */
 
-/** Routes are compared once a second after a change, so a report follows within one second more. */
+/** Time in ms for which a route must be missing before it is reported (N3). The report follows within a second. */
 export const GRACE_MS = 1_000;
 
 export class UnroutedSubnets {

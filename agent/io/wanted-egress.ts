@@ -59,7 +59,7 @@ export function wantedEgress(input: EgressInput): Egress {
     const policy = { inside, translated: withoutAwaited(scopes, held ?? []), held };
     return { address, mac, policy: ports.length === 0 ? policy : { ...policy, sendingPorts: ports.sort() } };
   });
-  // With br_netfilter the rules also see the frames between the backends of a bridge.
+  // Backends reach their own subnets without a VIP: with br_netfilter the rules also see frames within a bridge.
   const subnets = new Set(
     input.addresses
       .filter(({ link }) => link !== uplink)

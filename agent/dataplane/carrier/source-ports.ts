@@ -40,7 +40,7 @@ import type { HostTables } from "../tables/tables.js";
 
 /** Number of random tries. With 90 % of the sources held, one flow in 700,000 finds none. */
 const TRIES = 128;
-/** Time in ms after the start within which the flows of a former process have their entries. */
+/** Time in ms for adopting a former process's flows. The kernel then releases the sources that process held. */
 const INHERITED_MS = 10_000;
 /** Number of datagrams up to which a flow is short (S3). A resolver asks for A and AAAA, and may repeat both. */
 const SHORT_DATAGRAMS = 8;

@@ -17,8 +17,8 @@ const RESTART_MS = 5_000;
 const AVOID_MS = 1_000;
 /** Time in ms for which a full member is avoided. It is short: the next connection that ends makes room. */
 const AVOID_FULL_MS = 100;
-const DOUBT_MS = 10_000; // (W1)
-/** Time in ms after a client's failure in which the port is checked, and the least time between two checks. */
+const DOUBT_MS = 10_000; // minimum time in ms between two avoidances that no check has confirmed (W1)
+/** Time in ms after a client's failure in which the port is checked. `CHECK_MS`: least time between two checks. */
 const WATCH_MS = 3_000;
 const CHECK_MS = 250;
 /** Bounds in ms of the SYN timeout, which is four times the backend's slowest recent answer. */

@@ -46,7 +46,7 @@ import { OVERDUE, TIMED, WaitingSyns } from "./waiting-syns.js";
 const ENDS = { closed: END_RETURNED_CLOSED, silent: END_RETURNED_SILENT, full: END_RETURNED_FULL } as const;
 /** Minimum SYN timeout in ms for a client with affinity, which would lose its session at another backend. */
 const AFFINITY_PATIENCE_MS = 250;
-/** Time in ms between the two steps of (R1), half a tick. */
+/** Time in ms from taking a timed-out SYN's flow out of the kernel until the SYN is returned (R1): half a tick. */
 const OVERDUE_MS = 10;
 /** Maximum distance between acknowledgement numbers of one connection, unless much data is in flight. */
 const NEAR_BYTES = 65_535;
@@ -165,7 +165,7 @@ export class Redispatch {
     this.#fail(service, "closed", nowMs);
     this.#syns.remove(entry);
     if (nat.state(entry) === HALF_OPEN) this.#stages.life.giveUp(entry, END_RETURNED_CLOSED, nowMs);
-    else if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // it ends the former connection
+    else if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // the refusal ends an earlier connection
   }
 
   withholdsSegment(packet: HostPacket, nowMs: number, out: PacketBatch): boolean {
@@ -181,7 +181,7 @@ export class Redispatch {
     if (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) !== 0) return false;
     if (!this.#syns.has(entry)) return this.#hasAccepted(entry);
     if (!this.#refused(entry, nowMs, out)) return false;
-    if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // it ends the former connection
+    if (!isReturned(nat, entry)) this.#stages.life.track(packet, nowMs); // the refusal ends an earlier connection
     return true;
   }
 

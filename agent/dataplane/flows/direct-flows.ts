@@ -46,7 +46,7 @@ export class DirectFlows {
   readonly #until: Float64Array;
   /** Time in ms since which the flow has been waiting for a packet from the peer (X2), or `NOT_WAITING`. */
   readonly #waitingSince: Float64Array;
-  /** Log index of the newest redirect or revocation. */
+  /** The `index` of the flow's newest redirect or revocation, a log index. Messages with a lower one are ignored. */
   readonly #index: Float64Array;
   readonly #peers: Int32Array;
   /** Time in ms at which the last redirect expires. */

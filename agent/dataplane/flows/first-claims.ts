@@ -22,7 +22,7 @@ import type { FlowLife } from "./flow-life.js";
 import { flowOfEntry } from "./flow-reports.js";
 import type { PinnedFlowReporter } from "./pinned-flows.js";
 
-/** Interval in ms at which a claim is repeated, and the longest wait. A receipt usually takes about 1 ms. */
+/** Interval in ms at which a claim is repeated. `WAIT_MS`: longest wait for receipts, which usually take 1 ms. */
 const AGAIN_MS = 100;
 const WAIT_MS = 500;
 /** Maximum number of waiting flows, and of all their datagrams. Further datagrams are sent without waiting. */

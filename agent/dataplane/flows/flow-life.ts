@@ -225,7 +225,7 @@ export class FlowLife {
       nat.history.hasAllAnswers(entry);
     const state = nat.state(entry);
     const wasAnswered = isFromBackend || state !== UDP_UNANSWERED;
-    // An answered flood must be evictable, too (N4). The next datagram of a real flow restores its idle time.
+    // In a crowded table a newly answered flow stays evictable (N4). Its next datagram restores its idle time.
     const mayBeFlood = isFromBackend && state === UDP_UNANSWERED && nat.isCrowded;
     const isShort = wasAnswered && this.#parts.sources.isShort(entry);
     const queue =

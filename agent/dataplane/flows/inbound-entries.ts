@@ -138,7 +138,7 @@ export class InboundEntries {
     if (endpoint === NOT_FOUND) return NOT_FOUND;
     const vip = endpoints.vip(endpoint);
     if (isIpv6Number(vip) !== isIpv6Number(source)) return NOT_FOUND;
-    return mayBeDirect && !tables.isInternal(vip, slot) ? NOT_FOUND : endpoint; // needs an internal VIP
+    return mayBeDirect && !tables.isInternal(vip, slot) ? NOT_FOUND : endpoint; // direct, unless the VIP is internal
   }
 
   /** Endpoint of a packet from a floating VIP, at any DIP of its backend. */

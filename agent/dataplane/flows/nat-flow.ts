@@ -9,7 +9,7 @@
 import type { OffloadedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import { type Addresses, NO_ADDRESS } from "../tables/addresses.js";
 
-/** See `NatState`, which imports this file. */
+/** The getters of `NatState` that this file needs. Importing that class would be a cycle. */
 type Entries = Record<
   "dipSlot" | "protocol" | "dip" | "dipPort" | "remote" | "remotePort" | "vip" | "vipPort",
   (entry: number) => number

@@ -33,7 +33,7 @@ const AGAIN_MS = 60_000;
 /** Least number of entries checked per tick, which takes less than 1 ms. A walk takes at most 32 ticks. */
 const ENTRIES_PER_TICK = 4_096;
 
-/** Time in ms since its last packet in which a flow is in use. The kernel's packets count up to a second late. */
+/** A flow is in use for this many ms after its last packet. The kernel's packets are seen up to a second late. */
 const IN_USE_MS = 3_000;
 
 /** Interval in ms of the reports of dispatched connections. */
@@ -194,7 +194,7 @@ export class PinnedFlowReporter {
     if (protocol !== PROTOCOL_TCP && protocol !== PROTOCOL_UDP) return false;
     if (nat.isClosed(entry)) return false;
     const isHandshake = nat.queues.queueOf[entry] === HALF_OPEN;
-    // The end of a handshake may have been lost with its MUX.
+    // Answered handshakes count, except in a flood: their final ACK may have been lost together with their MUX.
     if (isHandshake && (!hasSeenBackend(nat, entry) || nat.queues.sizes[HALF_OPEN]! > HANDSHAKES_MAX)) return false;
     if (this.#dispatched[entry] !== 0) return true;
     if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from backend to backend

@@ -14,7 +14,7 @@ import { UDP_ANSWERED } from "./nat-queues.js";
 import { INBOUND, OUTBOUND } from "./nat-state.js";
 import { mayReuse } from "./tcp-track.js";
 
-/** See `FlowLife`, which imports this file. */
+/** The methods of `FlowLife` that this file needs. Importing that class would be a cycle. */
 interface Life {
   end(entry: number, end: number, nowMs: number): void;
   restart(entry: number, nowMs: number): void;

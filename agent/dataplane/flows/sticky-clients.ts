@@ -142,7 +142,7 @@ export class StickyClients {
     if (found === undefined || hasher === null) return;
     const { member, rule } = found;
     const isUdp = protocol !== PROTOCOL_TCP;
-    // The connection may outlive its stick-table entry, so it may need pinning. For dispatching rules, redispatch pins.
+    // The connection may outlive its stick-table entry and then need pinning. Redispatch pins those of its own rules.
     if (!isUdp && owners.dispatchOf(rule) === undefined) this.#pinned.adopted(entry, nowMs);
     const isHairpin = this.#parts.reserved.isHairpin(nat.remote(entry));
     const client = isHairpin ? tables.address[nat.dipSlot(entry)]! : nat.remote(entry); // a slot in use

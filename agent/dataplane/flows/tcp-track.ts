@@ -203,7 +203,7 @@ export function trackOffloadedAcks(nat: NatState, entry: number, inside: number,
   if (isClosed && nat.state(entry) === CLOSING) nat.queues.move(entry, holdOf(flags), nowMs);
 }
 
-/** Closes the connection if each side's end was tracked or is in `lost` (`LOST_ENDS` bits). True: it was closed. */
+/** Closes the connection if both sides have closed. `lost`: `LOST_ENDS` bits of unlogged closes. True: it did. */
 export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs: number): boolean {
   let flags = nat.tcpFlags[entry]!; // the entry is in use
   if ((lost & LOST_END_OF_REMOTE) !== 0) flags |= FIN_OUTSIDE;

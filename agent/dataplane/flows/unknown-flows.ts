@@ -46,7 +46,7 @@ export class UnknownFlows {
     this.follow(nowMs);
   }
 
-  /** Checks for flows that the kernel has not logged. Call it before packets, too: after a stall they come first. */
+  /** Checks for flows that the kernel has not logged. Call it before each batch too, which may precede the tick. */
   follow(nowMs: number): void {
     const kernel = this.#kernel;
     if (nowMs - kernel.takenAtMs > STATS_AGE_MS) kernel.take(nowMs);

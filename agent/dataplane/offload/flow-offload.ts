@@ -76,7 +76,7 @@ export class FlowOffload {
   readonly kernelStats: KernelStats;
   /** Time in ms of the current batch or tick. */
   nowMs = 0;
-  /** Outbound flows that the kernel translates already (`kernel-snat.ts`). */
+  /** Hooks of `KernelSnat`: whether a flow that is a SNAT session may be offloaded, and the notice that it is. */
   kernelSnat: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
   readonly #parts: OffloadParts;
@@ -152,7 +152,7 @@ export class FlowOffload {
     const { nat, sources } = this.#parts;
     const packets = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     if (!this.#mayOffload(entry, nowMs)) this.#holdIfOpen(entry);
-    // Offload a held flow at once: only this process has its source, so a restart would end the flow.
+    // Offload a carried flow with a held source at once: only this process knows the source, so a restart ends it.
     else if (packets >= PACKETS_MIN || sources.isHeld(entry)) this.#add(entry);
     else if (this.#isPending[entry] === 0) this.#addLater(entry, nowMs);
   }
@@ -332,7 +332,7 @@ export class FlowOffload {
     }
   }
 
-  /** Closes the connection if its unlogged ends (`lost`: bits of `LOST_ENDS`) complete the close. True: closed. */
+  /** Closes the connection if, with the unlogged closes in `lost` (`LOST_ENDS`), both sides have closed. True: done. */
   #endsBy(lost: number, entry: number, nowMs: number): boolean {
     const { nat } = this.#parts;
     if (this.read(entry)) nat.queues.touch(entry, nowMs);

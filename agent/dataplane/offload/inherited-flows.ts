@@ -53,7 +53,7 @@ export class InheritedFlows {
   #copied: readonly number[] = NONE;
   /** Outbound entries whose range is not in the tables yet. */
   #withoutPort: number[] = [];
-  /** Time in ms by which the Managers have shown all ranges of this host. */
+  /** Deadline in ms for this host's ranges to appear in the tables. Flows that still lack their port then end. */
   #portsDueMs = Infinity;
 
   constructor(parts: InheritedParts, life: FlowLife) {
@@ -217,7 +217,7 @@ export class InheritedFlows {
   }
 
   /**
-   * Slot of the DIP of an offloaded flow, or `NOT_FOUND`. With floating IP at a shared locator, only the copy has it.
+   * Slot of the DIP of an offloaded flow, or `NOT_FOUND`. For floating IP at a shared locator only `FlowCopy` knows it.
    */
   #slotOf(locator: number, dip: number, vip: number, { protocol, vipPort, dipPort, source }: OffloadedFlow): number {
     const { tables } = this.#parts;

@@ -28,7 +28,7 @@ export class KernelRules {
   /** Versions of the tables and of the security groups from which the kernel's endpoints were selected. */
   #selectionVersion = 0;
   #securityVersion = 0;
-  /** Stays 0 until the first rules, so that the leases of a former process still limit its flows. */
+  /** Version of the kernel's leases. It is 0 until the first rules, so a former process's leases stay in force. */
   #leaseVersion = 0;
 
   /** `kernel`: null if the kernel translates nothing. */

@@ -209,7 +209,7 @@ export class KernelSnat {
     const set = this.#policies?.withdraw(vip, protocol, range) ?? NO_SET;
     if (set === NO_SET) return true;
     const mayBeUnlogged = this.#unloggedBefore !== this.#table!.unlogged || this.#leftRanges.has(rangeKey(set, range));
-    return !mayBeUnlogged && !this.#kernel!.mayHaveUnread(set, range); // sets exist only with both
+    return !mayBeUnlogged && !this.#kernel!.mayHaveUnread(set, range); // with a set, the table and the kernel exist
   }
 
   /** While suspended, the pipeline gets all packets of sessions. */

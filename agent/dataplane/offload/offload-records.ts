@@ -64,7 +64,7 @@ export class OffloadRecords {
     return record !== NOT_FOUND && this.#kernel!.records[record * RECORD_WORDS]! === this.#version[record]!;
   }
 
-  /** Takes the records of a former process's flows. Call it before `take`. */
+  /** Marks the records of a former process's flows as in use. Call it before `take`. */
   reserve(flows: readonly InheritedFlow[]): void {
     const isTaken = new Uint8Array(flows.reduce((end, { record }) => Math.max(end, record + 1), 0));
     for (const { record } of flows) isTaken[record] = 1;

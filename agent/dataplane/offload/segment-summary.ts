@@ -13,7 +13,7 @@ const SEEN_MS = 2 ** 20 / 1e6;
 export class SegmentSummary {
   #view: DataView = new DataView(new ArrayBuffer(0));
   #at = 0;
-  /** Time in ms of the logged packet, and its age in ms. */
+  /** Two values in ms: the time of the logged packet, and its age. */
   readonly #ms = new Float64Array(2);
 
   point(batch: LoggedBatch, index: number, loggedMs: number, nowMs: number): this {

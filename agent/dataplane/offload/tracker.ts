@@ -155,7 +155,7 @@ export class Tracker {
     return tunnelMss(fabricMtuBytes, tables.hasIpv6Locator(slot), inner.family) - optionBytes;
   }
 
-  /** True for a segment that must not reopen its closed entry (T2). Then also clears `packet.entry`. */
+  /** True, and clears `packet.entry`, if the segment would reopen a closed entry whose endpoint has ended (T2). */
   #reopensEnded(): boolean {
     const { nat } = this.#parts;
     const { entry, inner, isFromBackend } = this.#packet;

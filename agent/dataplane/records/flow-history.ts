@@ -15,7 +15,7 @@ import type { SegmentSummary } from "../offload/segment-summary.js";
 export const REMOTE = 0;
 export const BACKEND = 1;
 
-const SHIFT = 4; // 16 words per flow, for every packet
+const SHIFT = 4; // log2 of the 16 words per flow in `#words`, which every packet updates
 /** Packets of a side times `PACKET`, plus their bytes, as far as they are not in the totals yet. */
 const COUNTED = 0; // two words, for the remote and the backend; likewise the other fields of a side
 const LAST = 2;
@@ -65,7 +65,7 @@ const PAUSE_MAX_MS = 0x7ff_ffff;
 
 const HIGH = 0x1_0000_0000;
 
-/** Acknowledgements are sent within 500 ms (RFC 1122 §4.2.3.2). */
+/** Time in ms without a packet after which a side counts as silent. ACKs take at most 500 ms (RFC 1122 §4.2.3.2). */
 const SILENT_MS = 1_000;
 
 /** Time differences from this value up to 2^32 are negative ones that have wrapped around. */

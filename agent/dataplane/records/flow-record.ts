@@ -36,7 +36,7 @@ export interface FlowSide {
 }
 
 export interface HostFlow {
-  /** Direction of the first packet, with the addresses that the outside sees. */
+  /** Five-tuple in the direction of the first packet, with the addresses that the outside sees. */
   readonly tuple: FiveTuple;
   /** `tuple` as the backend of this host sees it. */
   readonly inside: FiveTuple;

@@ -107,7 +107,7 @@ class NewestRecords {
     return this.#kept.map(({ words }) => readRecord(words, 0));
   }
 
-  /** Returns the time of the oldest record that is left. */
+  /** Drops all but the newest `#limit` records, and returns the time of the oldest one that is left. */
   #cut(): number {
     this.#kept = this.#kept.sort((a, b) => b.atMs - a.atMs).slice(0, this.#limit);
     return this.#kept.at(-1)?.atMs ?? -Infinity;

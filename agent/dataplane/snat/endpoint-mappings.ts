@@ -124,7 +124,7 @@ export class EndpointMappings implements TakenPorts {
     return this.#taken.find(vip, port) !== NOT_FOUND;
   }
 
-  /** A mapping keeps its port for as long as it has a flow. */
+  /** True if the port is free. Frees nothing: a mapping keeps its port for as long as it has a flow. */
   reclaim(flow: NatFlow, port: number): boolean {
     return !this.isTaken(flow, port);
   }

@@ -172,7 +172,7 @@ export class Outbound {
       return DROP.snat_hold_expired;
     }
     if (!held.hold(packet, holdSeconds, nowMs)) {
-      // Drop silently unless ports are failing: the backend repeats its SYN in a second, when a burst has its ports.
+      // Drop a SYN silently unless the DIP's connections are failing: ports usually arrive before it is repeated.
       if (inner.protocol === PROTOCOL_TCP && !withoutPorts.isFailing(dipId as DipId, nowMs)) return DROP.snat_hold_full;
       withoutPorts.failed(dipId as DipId, nowMs);
       if (answersExhaustion) answerUnreachable(packet, dipId, out);

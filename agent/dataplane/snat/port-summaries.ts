@@ -14,7 +14,7 @@ export interface PortDemand {
   readonly protocol: PortProtocol;
   /** Ports that new flows may use. Ports of stopped ranges do not count. */
   portsOwned: number;
-  /** Lower bound of the ports that are free for the busiest destination. Flows on recalled ranges count as well. */
+  /** Lower bound of the ports that are free for the busiest destination. Flows on recalled ranges lower it, too. */
   portsFree: number;
   /** Rate of new flows on free ports, smoothed over about a second. A burst counts at once. */
   newFlowsPerSecond: number;

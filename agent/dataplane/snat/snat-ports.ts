@@ -190,7 +190,7 @@ export class SnatPorts {
     const use = this.#uses.find(setRecord, flow.remote, sharedBy(flow));
     if (use !== NOT_FOUND && this.#fullAt[use] === gains + 1 && nowMs < this.#fullUntilMs[use]!)
       return search.randomReclaimed(taken, usable, flow, RECLAIM_TRIES_FULL); // (S4)
-    // Only UDP flows to one destination may share a port. Some flows may be on recalled ranges.
+    // The use count shows that all ports are taken, except for UDP, whose flows to one address may share a port.
     const mayBeFree =
       use === NOT_FOUND || flow.protocol === PROTOCOL_UDP || this.#useCount[use]! < ranges * RANGE_PORTS;
     let port = mayBeFree ? search.randomFree(taken, usable, flow) : NO_PORT;

@@ -66,7 +66,7 @@ interface OwnedPool {
 export class SlotOwners {
   /** Result of the last `lookUp`: DIP ids of the slot's owners, newest first. `addFallbacks` appends to it. */
   readonly owners = new Int32Array(OWNERS_MAX);
-  /** Number of looked-up flows with more than eight owners, and of tables, rules and owners without room (S2). */
+  /** Look-ups that found more than eight owners. `forgotten`: tables, rules and owners that had no room (S2). */
   overflowed = 0;
   forgotten = 0;
   readonly #addresses: Addresses;

@@ -45,7 +45,7 @@ const NONE: ReadonlySet<number> = new Set();
 
 /** Slots and records whose flows end or move with a change of the tables. */
 export interface Gone {
-  /** Slots of DIPs that will be removed, and of those whose flows the kernel must learn anew. */
+  /** Slots of DIPs that will be removed. `movedSlots`: DIPs that get another locator or a fenced port range. */
   readonly dipSlots: ReadonlySet<number>;
   readonly movedSlots: ReadonlySet<number>;
   /** Records of port ranges that will be removed. */
@@ -139,7 +139,7 @@ export class HostTables implements Tables<HostItem, HostChange> {
     packet.dipId = this.dipId(slot);
   }
 
-  /** Returns the slot for untunnelled packets to a locator, or `NOT_FOUND`. If shared: the DIP with that address. */
+  /** Slot of the DIP that gets untunnelled packets to a locator, or `NOT_FOUND`. If shared: the one at that IP. */
   findPlain(locator: number): number {
     const first = this.locators.find(locator);
     if (first === NOT_FOUND || !this.locators.isShared(first)) return first;

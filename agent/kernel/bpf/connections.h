@@ -13,8 +13,8 @@
 #include "host-sources.h"
 
 #define WELL_KNOWN_PORT_MAX 1023
-#define OTHER_PORTS 3                // `lib/dataplane/kernel-ports.ts`
-#define COOKIE_OTHER_SHIFT 29        // likewise
+#define OTHER_PORTS 3                // substitute client ports to try, as in `lib/dataplane/kernel-ports.ts`
+#define COOKIE_OTHER_SHIFT 29        // position in the cookie of the substitute port's number (`other_port`)
 #define COOKIE_ESTABLISHED (1 << 28) // from the wire: the first logged segment of an established connection
 #define COOKIE_RETURNED (1 << 28)    // from the backend: the kernel has returned the SYN that this reset refuses
 
@@ -42,7 +42,7 @@ static __always_inline bool has_usual_options(struct __sk_buff *skb, const struc
 
 // True if the kernel can translate the packet as the pipeline does, and the log can hold all that the pipeline reads.
 static __always_inline bool is_usual(struct __sk_buff *skb, const struct packet_meta *meta) {
-  if (!is_of_tcp(meta)) return meta->has_valid_length && !RELOAD(skb, gso_size); // several datagrams in one packet
+  if (!is_of_tcp(meta)) return meta->has_valid_length && !RELOAD(skb, gso_size); // GSO would join several datagrams
   return fits_log(meta) && (!(meta->tcp_flags & TCP_SYN) || has_usual_options(skb, meta));
 }
 
@@ -144,7 +144,7 @@ static __noinline int choose_port(const struct packet_meta *meta, struct flow_ke
 
 // ---- first packets ----
 
-// True for a packet that a peer relays to a MUX on this server.
+// True for a tunnel packet that another MUX relays to a MUX on this server (`lib/packet/relay-mark.ts`).
 static __always_inline bool is_relayed(struct __sk_buff *skb, const struct packet_meta *meta) {
   __u16 id;
   return !meta->outer_is_ipv6 && !bpf_skb_load_bytes(skb, ETH_HLEN + offsetof(struct iphdr, id), &id, sizeof id) &&
