@@ -48,7 +48,7 @@ export function connectionWords(options: ConnectionOptions): readonly string[] {
   });
 }
 
-/** Throws `UsageError` for an unknown mode. */
+/** Returns the TLS settings from options, environment and joined server. Throws `UsageError` for an unknown mode. */
 export function tlsSettingsOf(options: ConnectionOptions, variables: Variables, joinedServer?: Joined): TlsSettings {
   // `--credential` overrides all TLS environment variables.
   const inherited = options.credential === undefined ? variables : {};

@@ -67,7 +67,7 @@ let outputFailure: Error | null = null;
 
 /**
  * Wraps stdout or stderr. After a write error a command continues, so that its exit code still reports its result. Only
- * watches end.
+ * commands that run until Ctrl-C, such as `get --watch`, end.
  */
 function terminal(stream: NodeJS.WriteStream): Terminal {
   stream.on("error", (error: NodeJS.ErrnoException) => {
@@ -128,7 +128,7 @@ const shell: Shell = {
   startSite: async (args) => {
     process.argv.splice(1, Infinity, "ananta start", ...args);
     process.removeAllListeners("SIGINT");
-    // For the Managers: file operations and DNS share libuv's default of 4 threads.
+    // The site's Managers need more than libuv's default of 4 threads, which file operations and DNS share.
     process.env["UV_THREADPOOL_SIZE"] ??= "8";
     await import("../sandbox/main.js");
     throw new Error("the site ends the process itself");

@@ -65,7 +65,7 @@ export function reportAge(context: Context, endpoint: string, { index, ageMs }: 
   context.notify(`stale: as ${endpoint} knows it, at index ${index}, ${age}`);
 }
 
-/** Throws UNAVAILABLE when no replica answers. */
+/** Asks all replicas, and combines their answers. Throws UNAVAILABLE when none answers. */
 export async function surveyedView(context: Context, command: Command): Promise<ClusterView> {
   const client = context.client(command);
   context.progress.show("asking all replicas");

@@ -22,7 +22,7 @@ import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js
 
 const { flow: FLOW, pending_flow: PENDING, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
 const { WITH_AGENT, TAKEN, UNLOGGED } = HOST_BPF.enums.stage;
-/** Value of `pending_flow.closed`. */
+/** Value of `pending_flow.closed` after both sides have closed the connection. */
 const BOTH_CLOSED = 3;
 /** Time in ms for which a new pending flow keeps its source: its log record may be unread, or a reply may come. */
 const PENDING_MS = 2_000;
@@ -36,7 +36,7 @@ export class CarriedFlows implements KernelSources {
   readonly #pending: BpfMap;
   readonly #served: Int32Array;
   readonly #clock: KernelClock;
-  /** Writes the queued offloaded flows. Written later, they would overwrite the entries of `hold`. */
+  /** Writes the queued offloaded flows now. If written after `hold`, they would overwrite its entries. */
   readonly #flush: () => void;
   readonly #keys = new FlowKeys();
   readonly #flow = new DataView(new ArrayBuffer(FLOW.sizeof));
@@ -123,7 +123,7 @@ export class CarriedFlows implements KernelSources {
     writeTranslation(value, 0, flow.vip, flow.vipPort, clientEnd(flow));
     if (!put(this.#keys.fromCarried(flow, flow.source))) return false;
     writeTranslation(value, 0, flow.dip, flow.dipPort, otherEnd(flow.source));
-    put(this.#keys.fromWire(flow)); // the backend's key alone holds the source
+    put(this.#keys.fromWire(flow)); // may fail: the key of the backend's packets suffices to hold the source
     return true;
   }
 

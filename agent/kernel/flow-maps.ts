@@ -209,7 +209,7 @@ export class FlowMaps implements KernelFlows {
     connections.setEndpoints(fitting, this.hasAllEndpoints || records.length > 0, sources.all);
   }
 
-  /** Null: the backend is not connected, or the kernel has no room for the sources of a carried one. */
+  /** Returns how a backend is reached. Null: it is not connected, or is carried and its sources find no room. */
   #pathTo(
     { dipId, dip, carried }: KernelEndpoint,
     sources: SourceLists,
@@ -239,7 +239,7 @@ export class FlowMaps implements KernelFlows {
     return true;
   }
 
-  /** Undefined: the DIP's backend is not connected. */
+  /** Returns the interfaces of a DIP's backend; undefined: it is not connected. */
   backend(dipId: number): BackendInterfaces | undefined {
     return this.#backends.get(this.backendIds.get(dipId) ?? dipId);
   }
@@ -397,7 +397,7 @@ export class FlowMaps implements KernelFlows {
     this.#waiting++;
   }
 
-  /** Null: the flow's backend is not connected. */
+  /** Returns the key of the flow's packets from its backend; null: the backend is not connected. */
   #fromBackend(dipId: number, flow: OffloadedFlow): DataView | null {
     if (flow.source !== undefined) return this.#key.fromCarried(flow, flow.source);
     const backend = this.backend(dipId);

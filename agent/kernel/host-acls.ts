@@ -14,7 +14,7 @@ const NUMBER_BITS = 32;
 
 interface Stored {
   readonly number: number;
-  /** Shortest prefixes first. */
+  /** Keys of the ACL's entries in the kernel's map, shortest prefixes first. */
   readonly keys: readonly DataView[];
 }
 

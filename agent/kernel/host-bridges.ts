@@ -65,7 +65,7 @@ export class HostBridges {
     ]);
   }
 
-  /** The programs stay attached. */
+  /** Releases this process's descriptors. The programs stay attached. */
   close(): void {
     this.#programs.close();
   }

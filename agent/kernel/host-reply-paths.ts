@@ -70,7 +70,7 @@ export class ReplyPathPrograms {
   readonly #family: ProgramFamily;
   readonly #reconciler: HookReconciler;
   readonly #rules: LocalMaps;
-  /** Null: `keep` was not called yet. */
+  /** Attachments that the last `keep` asked for; null: it was not called yet. */
   #wanted: readonly Attachment[] | null = null;
   #attached: readonly number[] = [];
   #isLarge = false;
@@ -106,7 +106,7 @@ export class ReplyPathPrograms {
     return this.#attached;
   }
 
-  /** Adds the large table of connections when the host has so many flows that the first one may become too small. */
+  /** Adds the large table `further_ways` when the host has so many flows that `connections` may become too small. */
   fit(flows: number): void {
     if (this.#isLarge || flows < FLOWS_OF_FIRST_TABLE) return;
     this.#isLarge = true; // also if the kernel has no memory for it

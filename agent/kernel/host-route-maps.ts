@@ -25,13 +25,13 @@ const HOP_KINDS = {
   "by-frame": enums.hop_kind.BY_FRAME,
   "into-server": enums.hop_kind.INTO_SERVER,
 };
-/** In the order of `enum loss`. */
+/** Reasons for which the programs drop a packet, in the order of `enum loss`. */
 const LOSSES = ["no_route", "too_long", "not_rewritten", "port_taken"] as const;
 
 export interface Hop {
   readonly kind: keyof typeof HOP_KINDS;
   readonly interface: number;
-  /** The router's address, or the first 12 bytes of frames. */
+  /** The router's address, or the destination and source MAC addresses of frames (12 bytes). */
   readonly to: AddressWords;
   readonly mtuBytes: number;
   /** Share in a multipath route, from 1. */
@@ -169,7 +169,7 @@ export class HostRouteMaps {
     });
   }
 
-  /** Returns undefined if the map is full. */
+  /** Returns the hop's index in `hops`, and adds the hop if it is new. Undefined: the map is full. */
   #indexOf(hop: Hop): number | undefined {
     if (hop.kind === "into-server") return HOP_TO_SERVER;
     const name = nameOf(hop);

@@ -9,7 +9,7 @@ const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
 const BYTES = KEY.sizeof + FLOW.sizeof;
 const FLOWS_PER_CHUNK = 1_024;
 
-/** Returns a function that copies an entry for packets from the wire. */
+/** Returns a function that copies a flow's map entry, the one for packets from the wire, into an `InheritedFlow`. */
 export function flowCopier(): (key: DataView, value: DataView, idleMs: number) => InheritedFlow {
   let chunk = new DataView(new ArrayBuffer(0));
   let at = 0;

@@ -9,7 +9,7 @@ import { nameOfKey } from "./host-programs.js";
 const { maglev_params: PARAMS } = HOST_BPF.structs;
 const { maglev_params: PARAMS_MAP, slot_owners: OWNERS } = HOST_BPF.maps;
 
-/** `key`: a `struct endpoint_key` with the locator. */
+/** The Maglev table for one locator and VIP port. `key`: a `struct endpoint_key` with the locator. */
 export interface MaglevRecord {
   readonly key: DataView;
   readonly maglev: MaglevParams;

@@ -40,7 +40,7 @@ export class OffloadTables {
     return this.#further === null ? [this.#first] : [this.#first, this.#further];
   }
 
-  /** Returns the map for the keys of a record that exists. */
+  /** Returns the hash map that holds the keys of the flow with this record index. The record must exist. */
   of(record: number): BpfMap {
     return record < FIRST_RECORDS ? this.#first : this.#further!;
   }
@@ -75,7 +75,7 @@ export class OffloadTables {
     }
   }
 
-  /** Deletes the keys first: a new array's versions restart at 0, so old keys could become valid again. */
+  /** Removes the further maps, keys first: a new record array starts at version 0, which could revalidate old keys. */
   #removeFurther(): void {
     if (this.#further !== null) {
       this.#outerFlows.delete(Uint32Array.of(0));

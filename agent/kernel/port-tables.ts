@@ -192,7 +192,7 @@ export class PortTables implements KernelPorts {
     return { begun, packetsIn, packetsOut, bytesIn: increase(3), bytesOut: increase(4) };
   }
 
-  /** Null: the backend is not connected. */
+  /** Returns the policy's key in `snat_policies`; null: its backend is not connected. */
   #keyOf({ dipId, protocol }: SnatPolicy): DataView | null {
     const backend = this.#backends.backend(dipId);
     if (backend === undefined) return null;

@@ -9,7 +9,7 @@ export interface SiteKeys {
   readonly servers: readonly ananta.v1.Server[];
 }
 
-/** With `stale` it needs no majority. */
+/** Reads the site's CA and its servers. With `stale`, no majority of the Managers is needed. */
 export async function siteKeys(client: Client, { stale = false } = {}): Promise<SiteKeys> {
   const { authority, servers: joined } = (await client.read(servers.listServers, { stale })).response;
   if (authority) return { authority, servers: joined };

@@ -66,13 +66,13 @@ interface ExposeOptions extends BalancingOptions, AgentlessOptions {
 }
 
 const PROMISES = ["available", "fenced"];
-/** Options that describe ports or their pool. */
+/** Options that describe ports or their pool, and therefore conflict with `--like`. */
 const OF_ONE_POOL = [
   ...["port", "outbound", "to", "pool", "probe", "primary", "promote", "demote", "coldStandby"],
   ...["balance", "affinity", "affinityTimeout", "slowStart", "maxConnections", "redispatch", "agentless", "carriers"],
 ];
 const LOOK_MS = 500;
-/** MUXes report their state once a second. */
+/** Time in ms to wait before a new VIP is judged: MUXes report their state once a second. */
 const REPORT_MS = 1_200;
 
 const HEALTH_CHECKS_HELP = `

@@ -153,7 +153,7 @@ function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, n
   });
 }
 
-/** A MUX resets clients of a backend that is out of service, and of removed rules. Hosts do not see it. */
+/** Returns the verdict if a MUX has reset the client, else null. The host's record does not show such a reset. */
 function resetByMux(muxes: readonly MuxRecord[]): Verdict | null {
   const mux = muxes.find(({ resetAtMs }) => resetAtMs !== null);
   if (mux === undefined || mux.resetAtMs === null) return null;

@@ -108,8 +108,8 @@ async function withDefaultLimits(context: Context, command: Command, objects: re
 }
 
 /**
- * Reads the stored objects of the affected kinds and tenants through the same schema. For VIPs and pools it reads both
- * kinds.
+ * Reads the stored objects of the same kinds and tenants as `wanted`, parsed by the schema for files. If `wanted` has a
+ * VIP or a pool, it reads both VIPs and pools.
  */
 async function storedObjects(client: Client, wanted: readonly ApplyObject[]): Promise<readonly ApplyObject[]> {
   const lists = new Map<string, { readonly kind: ObjectKind; readonly tenant: string }>();

@@ -112,7 +112,7 @@ const emptyRow = (name: readonly string[]): UsageRow => ({
   waiting: 0,
 });
 
-/** At least 0, because ports may have been released since the report. */
+/** Number of free ports. Clamped to 0, because ports may have been released since the host's report. */
 const freeOf = ({ reported, inUse, onHold }: UsageRow): number => Math.max(0, reported - inUse - onHold);
 
 function usageDocument(row: UsageRow, by: By): Document {

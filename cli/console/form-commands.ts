@@ -36,7 +36,7 @@ export async function runForm(path: string, body: unknown, shell: Shell, run: Ru
 
 const hasText = (value: unknown): boolean => typeof value === "string" && value.trim() !== "";
 
-/** The page shows the name of a VIP as "TENANT/VIP". */
+/** Returns the command-line words that name the form's VIP, which the page may give as "TENANT/VIP". */
 function vipOf(form: Form): readonly string[] {
   const [tenant, vip, ...more] = String(form["vip"]).split("/");
   if (vip === undefined || more.length > 0) return [wordOf(form, "vip")];

@@ -47,7 +47,7 @@ export interface ClusterFacts {
     readonly cpu: number | null;
     readonly flows: number;
     readonly drops: number;
-    /** Empty: another program announces the VIPs of this MUX. */
+    /** The MUX's BGP routers; empty: another program announces its VIPs. */
     readonly routers: readonly RouterLink[];
     /** Clients with the most packets, and their percentage of this MUX's packets. */
     readonly clients: readonly { readonly client: string; readonly vip: string; readonly percent: number }[];
@@ -59,7 +59,7 @@ export interface ClusterFacts {
     readonly packets: number | null;
     readonly cpu: number | null;
     readonly machines: readonly {
-      /** Backends of two tenants may have the same address. */
+      /** The backend's tenant, needed because backends of two tenants may have the same address. */
       readonly tenant: string;
       readonly address: string;
       readonly packets: number | null;
@@ -86,7 +86,7 @@ export interface SnatFacts {
   readonly owned: number;
   /** Ports that backends may get. */
   readonly stock: number;
-  /** 0: exhausted now. Null: enough at the present rate. */
+  /** Seconds until the ports run out at the present rate. 0: they have. Null: they will not. */
   readonly exhaustedInSeconds: number | null;
 }
 

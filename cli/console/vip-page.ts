@@ -60,7 +60,7 @@ function refOf(form: unknown): { readonly kind: string; readonly tenant: string;
 const vipOf = async (client: Client, form: unknown): Promise<ananta.v1.Object> =>
   (await client.read(operator.get, { ref: refOf(form), stale: true })).response.object ?? new ananta.v1.Object();
 
-/** `form` names the VIP by tenant and name. */
+/** Reads the page's data for the VIP that `form` names by tenant and name. */
 export async function readVipPage(client: Client, form: unknown): Promise<VipPage> {
   const { tenant, name } = refOf(form);
   const request = { tenant, vip: name, members: true, clients: true, windowMs: WINDOW_MS, limit: MEMBERS_MAX };

@@ -40,7 +40,7 @@ const HEADERS = {
 export type Answer = (path: string, body: unknown) => Promise<unknown>;
 
 export interface WebServerOptions {
-  /** 0: any free port. */
+  /** Port to listen on; 0: any free port. */
   readonly port: number;
   readonly token: string;
   /** Folder of the package. */

@@ -20,7 +20,7 @@ import type { Stored } from "../objects/updating.js";
 import { poolSpecIn } from "../objects/written.js";
 import { type ExposedPort, isSeveral } from "./ports.js";
 
-/** Hosts answer within 5 s. */
+/** Time limits of the request for a port check. Hosts answer within 5 s. */
 const CHECK_LIMITS = { timeoutMs: 10_000, hedgeMs: 5_000 };
 /** Hypothetical clients, from the documentation prefixes. Hosts only report what they would do with them. */
 const CLIENTS = { ipv4: "192.0.2.200", ipv6: "2001:db8::200" };

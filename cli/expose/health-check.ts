@@ -11,7 +11,7 @@ import type { StatedHealthCheck } from "./health-check-url.js";
 
 /** Default timing: a stopped service gets no new connections after 2 to 3 s. */
 const TIMES = { intervalSeconds: 1, timeoutSeconds: 1, healthyThreshold: 2, unhealthyThreshold: 2 };
-/** Datagrams to a dead agentless backend are lost until it is marked down, so one failure suffices (1 to 2 s). */
+/** Timing for agentless members. With UDP one failure suffices (1 to 2 s): datagrams to a dead backend are lost. */
 const carriedTimes = (rules: readonly VipRule[]) =>
   rules.some((rule) => carries(rule, "udp")) ? { ...TIMES, unhealthyThreshold: 1 } : TIMES;
 /** Timing with `--primary`: a single health check result is enough to detect a role change. */
@@ -63,11 +63,11 @@ export function exposedHealthCheck(
 const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
   protocol === transport || protocol === "tcp_udp";
 
-/** MySQL and MariaDB block an address after 100 connections without a login. */
+/** True for a rule to MySQL's port. MySQL and MariaDB block an address after 100 connections without a login. */
 export const leadsToMysql = (rule: VipRule): boolean =>
   carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
 
-/** True if the first UDP rule is for DNS. That needs a `dns` check: `udpPort` passes if a backend is off. */
+/** True if the first UDP rule is for DNS. It needs a `dns` check: `udpPort` also passes for a powered-off backend. */
 const asksDns = (rules: readonly VipRule[]): boolean => rules.find((rule) => carries(rule, "udp"))?.backendPort === 53;
 
 /** Adapts a stored health check to agentless members, where it still has the defaults of `expose`. */

@@ -25,16 +25,16 @@ export interface Exposure {
   readonly isOutbound: boolean;
   /** Fields of the Vip that are given. */
   readonly fields: { readonly address?: string; readonly addressPool?: string };
-  /** Null: not given. */
+  /** Health check from `--probe`; null: not given. */
   readonly probe: StatedHealthCheck | "none" | null;
   /** `singleActive` mode from `--primary`. True: keep the stored mode, else "available". False: not given. */
   readonly primary: NonNullable<BackendPoolSpec["singleActive"]> | boolean;
   /** Those fields of the pool's `commands` that are given. */
   readonly commands?: Partial<MemberCommands>;
   readonly balancing: Balancing;
-  /** Null: not given. */
+  /** Whether the command line asks for client affinity; null: not given. */
   readonly affinity: boolean | null;
-  /** Absent: not given. */
+  /** Value of `--affinity-timeout`; absent: not given. */
   readonly affinitySeconds?: number;
   readonly carriers?: readonly string[];
 }
@@ -157,7 +157,7 @@ function affinitySecondsOf(exposure: Exposure, pool: BackendPoolSpec | null, fea
   return getsDefault ? AFFINITY_SECONDS.usual : null;
 }
 
-/** Writes must not reach a database replica: the pool never fails open, and a former primary's clients are reset. */
+/** Pool fields for `--primary`. They keep writes from replicas: no fail-open, and a former primary's clients reset. */
 function primaryFields({ primary, commands = {} }: Exposure, pool: BackendPoolSpec | null): object {
   if (primary === false) return {};
   const singleActive = primary === true ? (pool?.singleActive ?? "available") : primary;

@@ -9,7 +9,7 @@ import { UsageError } from "../terminal/exit-codes.js";
 export interface ExposedPort extends RulePorts {
   /** With "all", `port` is 0. */
   readonly protocol: "tcp" | "udp" | "all";
-  /** Null: not given. */
+  /** Port on the backends; null: not given. */
   readonly backendPort: number | null;
 }
 

@@ -40,7 +40,7 @@ export function returnsText(returns: readonly FlowRecord[]): string {
   return listed([...last.values()].map((record) => `${record.dip} on ${record.host} (${returnText(record)})`));
 }
 
-/** `isComplete`: all hosts have answered, so no further record exists. */
+/** Diagnoses a connection from its record. `isComplete`: all hosts have answered, so no further record exists. */
 export function connectionVerdict(record: FlowRecord, isComplete: boolean): Verdict {
   const verdict = verdictOn(record);
   if (!wasReturned(record)) return verdict;

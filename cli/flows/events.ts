@@ -10,7 +10,7 @@ export interface FlowEvent {
   readonly what: string;
 }
 
-/** Shorter pauses are not listed. */
+/** Minimum pause in ms between two packets that the timeline lists. */
 const PAUSE_MIN_MS = 1_000;
 
 export function eventsOf({ record, returns }: Connection, muxes: readonly MuxRecord[]): readonly FlowEvent[] {

@@ -6,7 +6,7 @@ import { nullIf } from "../../lib/core/errors.js";
 import { parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import type { FlowRecord } from "./record.js";
 
-/** Returns null if the flow is inbound, or its VIP is deleted or has none of these. Reads the current spec. */
+/** Explains the choice from the VIP's current spec. Null: the flow is inbound, or the VIP is gone or unrestricted. */
 export async function whyThisVip(
   client: Client,
   { isOutbound, tenant, vip, flow }: FlowRecord,

@@ -36,7 +36,7 @@ export interface FlowRecord {
   readonly mux: string;
   readonly state: string;
   readonly lifetimeMs: number;
-  /** Null: the flow is open. */
+  /** How the flow ended; null: it is open. */
   readonly end: FlowEnd | null;
   /** The Host Agent's text for `end`, only for display; empty: the flow is open. */
   readonly endText: string;

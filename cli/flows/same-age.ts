@@ -11,7 +11,7 @@ const SHARE_MIN = 0.5;
 /** Tolerance: 2 %, but at least 250 ms, since timers of many programs run in steps of that size. */
 const TOLERANCE = 0.02;
 const TOLERANCE_MS = 250;
-/** Shorter pauses are too common to mean anything. */
+/** Minimum idle time in ms that may indicate a timeout. Shorter pauses are too common to mean anything. */
 const AFTER_MIN_MS = 1_000;
 
 /**
@@ -22,7 +22,7 @@ const ENDED_BY_TIMER: ReadonlySet<Cause> = new Set<Cause>(["reset", "timer"]);
 
 export interface CommonTimer {
   readonly afterMs: number;
-  /** `flows` ended after `afterMs`, out of `of` flows with the same cause and party. */
+  /** Number of flows that ended after `afterMs`. `of`: number of all flows with the same cause and party. */
   readonly flows: number;
   readonly of: number;
   /** Name of the timer if it is Ananta's; null: it is not. */
@@ -30,7 +30,7 @@ export interface CommonTimer {
   readonly text: string;
 }
 
-/** `others`: flows of the same VIP or backend that have failed, with or without the flow itself. */
+/** Finds a timeout that the flow shares with `others`, failed flows of its VIP or backend, which may include it. */
 export function commonTimer(verdict: Verdict, others: readonly FlowRecord[]): CommonTimer | null {
   const { afterMs, cause, by } = verdict;
   if (afterMs < AFTER_MIN_MS || !ENDED_BY_TIMER.has(cause)) return null;

@@ -43,7 +43,7 @@ export interface Verdict {
 
 /** Pause in ms after which an answer counts as missing. */
 const SILENT_MS = 1_000;
-/** Packets of at least this length are too large for paths with a tunnel. Headers and small answers are far below. */
+/** Length in bytes from which a lost packet suggests an MTU problem. Headers and small answers are far shorter. */
 const LARGE_BYTES = 1_200;
 
 export const isFine = ({ cause }: Verdict): boolean => cause === "open" || cause === "closed";

@@ -5,7 +5,7 @@ import type { Dependencies } from "./dependencies.js";
 
 /** Reason of the drain. It distinguishes this drain from an operator's, also after an interrupted run. */
 const REASON = "for a moment; if this stays, run on the server: ananta restart";
-/** Time in ms for the handshakes that MUXes have begun before the drain. */
+/** Time in ms to wait after the drain, so that handshakes which began before it can finish. */
 const HANDSHAKES_MS = 500;
 
 /**

@@ -106,7 +106,7 @@ function checkSame(setup: Setup, request: Request): void {
       ["--certificate-life", ofInit?.certificateSeconds, setup.certificateSeconds],
     ] as const
   ).find(([, asked, stored]) => asked !== undefined && !isDeepStrictEqual(asked, stored));
-  // The first server joins its own site to get a new Manager, or the replicas after a restore.
+  // Even the server that ran `init` may run `join` later: to get a new Manager, or the replica list after a restore.
   const isRejoin = request.command === "join" && setup.stage === "installed";
   if (request.command !== setup.command && !isRejoin)
     throw new AnantaError(
@@ -198,7 +198,7 @@ async function complete(deps: Dependencies, begun: Setup, request: Request): Pro
   if (roles.includes("manager")) {
     deps.progress("starting the Manager");
     await processes.start("manager");
-    await processes.untilServing("manager", new Set(["votes"])); // the leader decides when it votes
+    await processes.untilServing("manager", new Set(["votes"])); // the leader decides when the new Manager may vote
     await server.remove(FIRST_START_FILE);
     if (isFirstStart) setup = await writeSetup(server, { ...setup, startedNodeId: record.nodeId });
   }
@@ -254,7 +254,7 @@ async function printPlan({ server, say }: Dependencies, setup: Setup, record: Se
 const placeText = (setup: Setup, roles: readonly Role[]): string =>
   `${roles.length === 0 ? "a spare for a Manager" : rolesText(roles)} at ${setup.address} (${setup.interface})`;
 
-/** `setup` has the stage at which this run began. */
+/** Prints what the server now serves as, and the next steps. `setup` has the stage at which this run began. */
 function printResult({ say }: Dependencies, setup: Setup, roles: readonly Role[], joinCommand: string | null): void {
   const { name, addresses, choices } = setup;
   const already = setup.stage === "installed" ? " was set up already, and" : "";

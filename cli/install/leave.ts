@@ -104,7 +104,7 @@ async function part(deps: Dependencies, setup: Setup): Promise<readonly string[]
   }
 }
 
-/** Returns null if the site does not answer, or if this server lacks the role `manager`, which may ask. */
+/** Predicts the site without this server. Null: the site does not answer, or the server lacks the role `manager`. */
 async function outlookOf({ site }: Dependencies, { name, roles }: Setup): Promise<Outlook | null> {
   if (!roles.includes("manager")) return null;
   return site.outlookWithout(name).catch((caught: unknown) => {

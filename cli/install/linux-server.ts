@@ -92,7 +92,7 @@ async function flush(folder: string): Promise<void> {
 }
 
 function run(program: string, ...words: readonly string[]): Promise<Outcome | null> {
-  // The paths of sudo and su lack some of these folders.
+  // Append systemd's folders: under sudo and su, PATH lacks some of them.
   const PATH = [process.env["PATH"] ?? "", ...UNIT_PATH].filter((folder) => folder !== "").join(":");
   return new Promise((resolve) => {
     execFile(program, words, { env: { ...process.env, PATH, LC_ALL: "C" } }, (error, out, err) =>

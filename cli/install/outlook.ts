@@ -1,4 +1,4 @@
-/** Predicted state of the site without a server. It is read first, because the site refuses a server that has left. */
+/** Predicts the site's state without a server. It is read before the server leaves, since the site then refuses it. */
 import type { Client } from "../../lib/client/client.js";
 import { servers } from "../../lib/client/methods.js";
 import { backendsOf } from "../status/backends.js";
@@ -8,7 +8,7 @@ import { type Survival, survivalWithout } from "../status/survival.js";
 
 export interface Outlook {
   readonly memberships: readonly Membership[];
-  /** `voters` are the names of the servers that vote afterwards. */
+  /** Returns the remaining single points of failure. `voters`: names of the servers that vote afterwards. */
   survival(voters: readonly string[]): Survival;
 }
 

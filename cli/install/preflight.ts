@@ -44,7 +44,7 @@ export function chooseInterface(server: LocalServer, name: string | undefined, n
 export async function checkUnused(server: LocalServer): Promise<void> {
   const found = [...(await dataFoldersOf(server))];
   if ((await server.list(SERVER_FOLDER)).length > 0) found.push(SERVER_FOLDER);
-  // An older release leaves the units of the keys behind.
+  // The `sync-keys` units do not count: an older release does not know them, and so leaves them behind.
   const units = unitPathsOf(ROLES).filter((path) => !KEY_UNITS.some((unit) => path.endsWith(unit)));
   for (const path of [...units, ...ROLES.map(settingsFileOf)])
     if ((await server.read(path)) !== null) found.unshift(path);
@@ -55,7 +55,7 @@ export async function checkUnused(server: LocalServer): Promise<void> {
   );
 }
 
-/** `record` is the result of a dry run of the enrolment. */
+/** Checks that this server can run its roles. `record` is the result of a dry run of the enrolment. */
 export async function checkServer(deps: Dependencies, setup: Setup, record: ServerRecord): Promise<void> {
   const { server, warn } = deps;
   const roles = processesOf(record);
@@ -84,7 +84,7 @@ const isIn = (subnet: string, address: IpAddress): boolean => {
   return prefix !== null && prefixContains(prefix, address);
 };
 
-/** Without BGP, a MUX outside the MUXes' subnet would take a share of the VIPs, but its ARP replies reach no client. */
+/** True for a MUX outside the MUXes' subnet. Without BGP it would take VIPs, but its ARP replies reach no client. */
 export const isOutsideMuxSubnet = ({ roles, address, choices: { muxSubnet } }: Setup): boolean =>
   roles.includes("mux") && muxSubnet !== null && !isIn(muxSubnet, address);
 

@@ -54,7 +54,7 @@ export class Processes {
     const { hasSystemd } = this.#server;
     const states = new Map<string, string>();
     for (const unit of hasSystemd ? unitsOf(ROLES) : []) states.set(unit, await this.#stateOf(unit));
-    // A mask is a link in the place of the unit.
+    // Skip masked units: systemd masks a unit by a link in place of its file, which a write would replace.
     for (const { path, text } of files)
       if (states.get(basename(path)) !== "masked") await this.#server.write(path, text);
     if (!hasSystemd || roles.length + files.length === 0) return;
@@ -123,7 +123,7 @@ export class Processes {
       );
   }
 
-  /** Null: the process does not run. */
+  /** Returns the process's failed checks with their reasons; null: it does not run. */
   failedChecks(role: Role): Promise<ReadonlyMap<string, string> | null> {
     return this.#server.failedChecks(`127.0.0.1:${ROLE_FACTS[role].opsPort}`);
   }

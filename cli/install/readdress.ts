@@ -76,7 +76,7 @@ export async function readdress(deps: Dependencies, { manager, isDryRun }: Readd
   if (choices.bgp !== null && roles.includes("mux")) say(`\n${routerSide(next, choices.bgp, choices.vipPrefixes)}`);
 }
 
-/** Refuses a move that is known to fail. No answer is fine: the site's only Manager may be this server's. */
+/** Refuses a move that is known to fail. A silent site is accepted, since its only Manager may be this server's. */
 async function checkSite({ server, site, progress }: Dependencies, { address, startedNodeId }: Setup): Promise<void> {
   progress("asking the Managers");
   const surveys = await site.survey();

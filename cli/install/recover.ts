@@ -140,7 +140,7 @@ async function beginEpoch(
   const { server, site, processes } = deps;
   const former = settingsIn(text);
   const usual = `${DATA_FOLDER}/manager-${clusterEpoch}`;
-  // The former folder may have the same name, if an operator has named it after the node id.
+  // Avoid the former folder's name: an operator may have named it after a node id that equals the new epoch.
   const dataFolder = `${former.dataFolder}/`.startsWith(`${usual}/`)
     ? `${DATA_FOLDER}/manager-0${clusterEpoch}`
     : usual;

@@ -35,8 +35,8 @@ export async function planRestart(
     await checkSettings(deps.server, role);
     const failed = await deps.processes.failedChecks(role);
     const before = [...(excused?.[role] ?? failed?.keys() ?? OF_THE_ROUTER)];
-    // The stored checks may be old. One that passes now must pass after the restart too, unless a new fault may hide
-    // it.
+    // `before` may come from an earlier, unfinished restart. A check in it that passes now is no longer excused,
+    // unless a check outside it fails: that new fault may hide the old one.
     const isMended = failed !== null && [...failed.keys()].every((check) => before.includes(check));
     plan.set(role, new Set(isMended ? failed.keys() : before));
   }

@@ -34,7 +34,7 @@ export async function dataFoldersOf(server: LocalServer, only?: Role): Promise<r
   return names.filter((name) => programs.includes(name.replace(/-\d+$/, ""))).map((name) => `${DATA_FOLDER}/${name}`);
 }
 
-/** Listen address for metrics. With the server's own address, the MUX would not start after that address changes. */
+/** Listen address for metrics. It is never the server's own: a MUX would not start after that address changes. */
 export const opsHostOf = ({ choices }: Setup): IpAddress =>
   (choices.metrics === true ? "0.0.0.0" : "127.0.0.1") as IpAddress;
 

@@ -34,7 +34,7 @@ const FURTHER_MANAGERS = 4;
 
 type Without<Call extends (options: never) => unknown> = Omit<Parameters<Call>[0], "folder">;
 
-/** All changes are idempotent. */
+/** Operations on the site, and on this server's record of it. All changes are idempotent. */
 export interface SiteAccess {
   /** Null: this server has neither founded nor joined a site. */
   record(): ServerRecord | null;

@@ -38,7 +38,7 @@ export async function syncKeys(deps: Dependencies, isUnattended: boolean): Promi
 async function sync(deps: Dependencies, isUnattended: boolean): Promise<ExitCode> {
   const { server, site } = deps;
   const [record, roleKeys] = [site.record(), (await readSetup(server))?.roleKeys];
-  // This takes no lock, so that it never refuses a command of the operator.
+  // Updating separate keys takes no lock on the server, so that it never makes an operator's command fail.
   if (record !== null && roleKeys === "separate") return keepInStep(deps, record);
   const installed = await installedServer(deps, REMEDY);
   const { name, roles } = installed.setup;

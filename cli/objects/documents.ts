@@ -28,7 +28,7 @@ import { isMergeKey, YamlValues } from "./yaml-values.js";
 const HEAP_BYTES = getHeapStatistics().heap_size_limit;
 /** Maximum number of tokens in one document. Each takes up to 400 bytes while the document is parsed. */
 const TOKENS_MAX = Math.min(2_000_000, Math.floor(HEAP_BYTES / 700));
-/** The parser takes 30 bytes for each character of a text in quotes. */
+/** Maximum number of characters in one token. The parser needs 30 bytes for each character of a quoted string. */
 const TOKEN_CHARACTERS_MAX = 1_000_000;
 /** Maximum number of values in all files of a command. Each takes up to 200 bytes until the command ends. */
 export const VALUES_MAX = Math.min(4_000_000, Math.floor(HEAP_BYTES / 400));
@@ -177,7 +177,7 @@ function* parse(text: string): Iterable<Document.Parsed | SyntaxProblem> {
   yield* composer.end();
 }
 
-/** `depth` is the parser's stack depth: the nesting plus 2 (document, scalar). `count`: tokens so far. */
+/** Names an exceeded limit, or null. `depth`: the nesting plus 2 (document, scalar). `count`: tokens so far. */
 function beyondLimit(lexeme: string, depth: number, count: number): string | null {
   if (lexeme.length > TOKEN_CHARACTERS_MAX)
     return `more than ${TOKEN_CHARACTERS_MAX} characters in one value; is a quote not closed?`;
@@ -232,7 +232,7 @@ class FileText {
 
 interface Found {
   readonly offset: number;
-  /** Null: a key is missing. */
+  /** Node at the path of keys; null: a key is missing. */
   readonly node: Node | null;
 }
 

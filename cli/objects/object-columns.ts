@@ -79,8 +79,8 @@ export function statusCell(object: DecodedObject): Cell {
 }
 
 /**
- * Reason why clients cannot connect to a VIP; null: they can. SnatPortsShared is ignored because it affects only
- * outbound connections, and WhollyUsed because the part ignored due to a limit includes no port of a rule.
+ * Reason why clients cannot connect to a VIP; null: they can. Two conditions do not count: SnatPortsShared affects only
+ * outbound connections, and WhollyUsed reports unused parts of the spec, which include no port of a rule.
  */
 export function serviceProblem(object: DecodedObject): string | null {
   const failing = statusOf(object).conditions.find(

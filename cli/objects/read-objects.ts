@@ -1,4 +1,4 @@
-/** Reads a list of objects whole, for commands that do not say which replica answered or when. */
+/** Reads all pages of a list of objects, for commands that do not show which replica answered or when. */
 import type { CallOptions, Client } from "../../lib/client/client.js";
 import { operator } from "../../lib/client/methods.js";
 import type { DecodedObject } from "../../lib/client/object-client.js";

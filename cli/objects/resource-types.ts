@@ -64,7 +64,7 @@ export function objectType(type: ResourceType, verb: string): ObjectType {
 
 export interface Target {
   readonly type: ResourceType;
-  /** Null: all objects of the type. */
+  /** Name of the object; null: all objects of the type. */
   readonly name: string | null;
 }
 

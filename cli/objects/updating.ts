@@ -111,7 +111,7 @@ export async function update(context: Context, command: Command, plan: Plan): Pr
   }
 }
 
-/** Managers of 0.3.0 would drop the fields of later levels instead of refusing them. */
+/** Throws for fields above the cluster's feature level. Managers of 0.3.0 would drop them instead of refusing them. */
 async function checkLevel(client: Client, objects: readonly ApplyObject[]): Promise<void> {
   if (levelProblems(objects, LEVEL_OF.dispatch - 1).length === 0) return;
   const { response } = await client.read(operator.clusterStatus, {});

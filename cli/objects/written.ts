@@ -14,7 +14,7 @@ export const vipSpecIn = (vip: ApplyObject | null): VipSpec | null =>
 export const poolSpecIn = (pool: ApplyObject | null): BackendPoolSpec | null =>
   pool?.object.kind === "BackendPool" ? pool.object.spec : null;
 
-/** `spec` is a stored spec that may lack fields. The labels are those of `stored`. Throws INVALID_ARGUMENT. */
+/** Builds an object from `spec`, which may lack fields, and the labels of `stored`. Throws INVALID_ARGUMENT. */
 export function objectOf(ref: ObjectRef, stored: ApplyObject | null, spec: object): ApplyObject {
   const { kind, name, tenant } = ref;
   const document = {

@@ -16,7 +16,7 @@ const SECOND_FIELD =
   'another field follows in this value; write each field on a line of its own, indented like its neighbours, and text with ": " in quotes';
 const NO_VALUE = 'a field without ": "; write "name: value" with a space after the colon';
 
-/** `text`: the whole file. */
+/** Translates an error of the parser into a plain message with its position. `text`: the whole file. */
 export function syntaxProblem(error: YAMLError, document: Document, text: string, isJson: boolean): SyntaxProblem {
   const isOpenQuote = /^Missing closing ["']quote/.test(error.message);
   const offset = (isOpenQuote ? openQuote(document, error.pos[0]) : null) ?? error.pos[0];

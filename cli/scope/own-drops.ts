@@ -20,7 +20,7 @@ export interface OwnDrops {
   readonly withoutVip: number;
 }
 
-/** Null: this machine is no member of the pool, or no connection failed. */
+/** Counts the test connections that this machine's host dropped. Null: it is no member of the pool, or none failed. */
 export async function ownDrops(
   client: Client,
   { protocol }: Service,
@@ -46,7 +46,7 @@ export async function ownDrops(
   return { dip, hairpins: count("hairpin"), withoutVip: count("no_outbound_vip") };
 }
 
-/** Connections that never left the host do not show a fault of the service. */
+/** Replaces the diagnosis if this machine's own host dropped the test connections for lack of an outbound VIP. */
 export function withOwnDrops(before: Diagnosis, drops: OwnDrops | null): Diagnosis {
   if (drops === null || drops.withoutVip === 0 || drops.hairpins > 0) return before;
   const text = "this machine has no VIP for its own connections, so its host drops them";

@@ -42,7 +42,7 @@ export const failOpenText = ({ isAllDown }: ServiceFacts, { cause }: Diagnosis):
     ? "\nNo member is up, so members that are down get connections (allDown: failOpen).\n"
     : "";
 
-/** `tested`: what was tested, and how it went. */
+/** Formats a diagnosis for the terminal. `tested`: text that says what was tested, and how it went. */
 export function diagnosisText(
   tested: string,
   { outcome, cause, others }: Diagnosis,

@@ -14,7 +14,7 @@ const END = 0x0605_4b50;
 const VERSION = 20;
 const DEFLATE = 8;
 
-/** `date`: time of all files, in UTC. */
+/** Returns the bytes of the archive. `date`: modification time of all files, in UTC. */
 export function zipFile(files: readonly ArchivedFile[], date: Date): Uint8Array {
   const parts: Buffer[] = [];
   const directory: Buffer[] = [];

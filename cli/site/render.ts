@@ -96,7 +96,7 @@ function processFiles(site: Site, server: Server, role: Role, settings: Settings
   ];
 }
 
-/** Undefined unless the process uses a folder that `init` or `join` has made. */
+/** Returns the process's setting `serverFolder` if it names a folder that `init` or `join` makes, else undefined. */
 const serverFolderOf = (role: Role, settings: Settings): string | undefined =>
   [SERVER_FOLDER, ...(role === "manager" ? [] : [roleFolderOf(SERVER_FOLDER, role)])].find(
     (folder) => folder === settings["serverFolder"],

@@ -128,7 +128,7 @@ function checkServer(site: Site, server: Server, place: readonly PathKey[], comp
   if (roles.includes("mux")) checkRoutes(site, server, place, complain);
 }
 
-/** A MUX without a router would get no packets. */
+/** Checks the BGP routers of a MUX. Without a router it would get no packets. */
 function checkRoutes(site: Site, server: Server, place: readonly PathKey[], complain: Complain): void {
   const routes = settingsOf(site, server, "mux")["routes"];
   if (!isMapping(routes) || routes["kind"] !== "bgp") return;

@@ -10,7 +10,7 @@ const SETTINGS = ["managers", "muxes", "hosts", "manager", "mux", "host"];
 
 export type ReadSite = { readonly site: Site } | { readonly problems: readonly ProblemLine[] };
 
-/** `file` is the name for messages, `text` its content. */
+/** Parses and checks a site file. `file` is its name for messages, `text` its content. */
 export function readSite(file: string, text: string): ReadSite {
   const documents: ManifestObject[] = [];
   const problems: ProblemLine[] = [];

@@ -51,7 +51,7 @@ const SERVICES: Readonly<Record<Role, RoleService>> = {
     lines: [
       // Disk I/O of the Raft log could block all four of libuv's default threads.
       "Environment=UV_THREADPOOL_SIZE=8",
-      // The first start of a replica finds ANANTA_BOOTSTRAP=true or ANANTA_JOIN=true here; later ones must not.
+      // This file sets ANANTA_BOOTSTRAP=true or ANANTA_JOIN=true for a replica's first start, and only for that one.
       "EnvironmentFile=-/etc/ananta/first-start.env",
       "ExecStartPost=+/bin/rm -f /etc/ananta/first-start.env",
       `RestartPreventExitStatus=${EXIT_FINAL}`,
@@ -232,7 +232,7 @@ export const KEYS_UNIT = unit({
     "SyslogIdentifier=ananta-keys",
     "Restart=on-failure",
     "RestartSec=15",
-    // An older release does not know the command.
+    // After a downgrade, `sync-keys` may be an unknown command. That is no failure.
     `SuccessExitStatus=${EXIT.usage}`,
     `RestartPreventExitStatus=${EXIT.unhealthy}`,
     "Nice=10",
@@ -240,7 +240,7 @@ export const KEYS_UNIT = unit({
   Install: ["WantedBy=multi-user.target"],
 });
 
-/** `roles` are those whose process runs on the server. */
+/** Returns the path unit that starts `KEYS_UNIT` when key files change. `roles`: those that run on the server. */
 export function keysPath(roles: readonly Role[]): string {
   const { ca, level, managers } = SERVER_FILES;
   const ofRoles = roles.filter(isKeyedRole).flatMap((role) => {

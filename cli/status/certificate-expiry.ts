@@ -17,7 +17,7 @@ interface CertificateTimes {
   readonly certificateLifetimeMs: number;
 }
 
-/** `nowMs` is the wall-clock time in ms since 1970. */
+/** Returns warnings about certificates that expire soon. `nowMs`: wall-clock time in ms since 1970. */
 export function expiringCertificates(
   {
     replicas,

@@ -25,7 +25,7 @@ export interface Listings {
   readonly rows: readonly Listing[];
 }
 
-/** `isShort`: cells name only the first items of long lists. */
+/** Lists the replicas, MUXes or hosts. `isShort`: cells name only the first items of long lists. */
 export function clusterListings(view: ClusterView, kind: "Replica" | "Mux" | "Host", isShort = false): Listings {
   switch (kind) {
     case "Replica":

@@ -15,7 +15,7 @@ import { type HostRow, type MuxRow, type ReplicaRow, reportedHosts } from "./clu
 import { formatDuration } from "../terminal/durations.js";
 import { withFields } from "../../lib/rpc/message.js";
 
-/** Age in ms at which a renewal counts as late. A MUX renews every 200 ms; this is half of the usual lease. */
+/** Age in ms at which a MUX's lease renewal counts as late: half of the usual lease. A MUX renews every 200 ms. */
 const RENEWAL_LATE_MS = 1_000;
 const DIPS_NAMED_MAX = 5;
 
@@ -34,7 +34,7 @@ export interface ClusterView {
   readonly problems: readonly string[];
 }
 
-/** `nowMs` is the wall-clock time in ms since 1970. */
+/** Combines the replicas' answers into one view. `nowMs`: wall-clock time in ms since 1970. */
 export function clusterView(all: readonly Survey[], nowMs: number): ClusterView {
   const surveys = ofNewestEpoch(all);
   const replicas = replicaRows(surveys);
@@ -54,7 +54,7 @@ export function clusterView(all: readonly Survey[], nowMs: number): ClusterView 
   return { featureLevel, replicas, best, leader, muxes, hosts, ...judge(replicas, leader, muxes, hosts, nowMs) };
 }
 
-/** A replica that was left out of a restore may lead with a higher term. Its answer does not count. */
+/** Turns answers from older epochs into errors: a replica left out of a restore may lead with a higher term. */
 function ofNewestEpoch(surveys: readonly Survey[]): readonly Survey[] {
   const epochOf = ({ answer }: Survey): number => answer?.identity?.clusterEpoch ?? 0;
   const newest = Math.max(0, ...surveys.filter(({ answer }) => answer?.featureLevel).map(epochOf));
@@ -65,7 +65,7 @@ function ofNewestEpoch(surveys: readonly Survey[]): readonly Survey[] {
   });
 }
 
-/** Only a leader declares a MUX lost. Without a leader, a "live" MUX that seems disconnected is "unknown". */
+/** Shows a "live" MUX that seems disconnected as "unknown". Used without a leader, which alone declares MUXes lost. */
 function unconfirmed(row: MuxRow, surveys: readonly Survey[]): MuxRow {
   // A MUX's stream stays open for up to 15 s after a power loss, so also check the replica on its server.
   const beside = surveys.filter(({ endpoint }) => endpoint.startsWith(`${row.mux.address}:`));
@@ -168,7 +168,7 @@ function muxRows(muxes: readonly ananta.v1.MuxStatus[], replicas: readonly Repli
 
 type Counters = ananta.v1.MuxCounters | null | undefined;
 
-/** Compares by read time, or by packets for older builds: a MUX's former replica keeps its stale counters. */
+/** True if `one` has the later read time or, for older builds, more packets. A MUX's former replica has stale ones. */
 const isNewer = (one: Counters, other: Counters): boolean =>
   ((one?.readAtMs ?? 0) - (other?.readAtMs ?? 0) || (one?.packets ?? -1) - (other?.packets ?? -1)) > 0;
 
@@ -179,7 +179,7 @@ const nodesThat = (replicas: readonly ReplicaRow[], holds: (answer: ReplicaStatu
 const sortedByName = <One extends { readonly name: string }>(all: readonly One[]): readonly One[] =>
   [...all].sort((a, b) => compareNames(a.name, b.name));
 
-/** Replaces `localeCompare`, which would take 20 ms to load its tables. */
+/** Compares names, with numbers by value. It avoids `localeCompare`, which would take 20 ms to load its tables. */
 function compareNames(a: string, b: string): number {
   const keyOf = (name: string): string => name.toLowerCase().replaceAll(/\d+/g, (digits) => digits.padStart(64, "0"));
   const [first, second] = [keyOf(a), keyOf(b)];

@@ -1,4 +1,4 @@
-/** Adds problems that Managers cannot see, such as a rejected pod. The site operator writes them to a file. */
+/** Adds problems that Managers cannot see, such as a rejected pod. The keeper writes them to a file. */
 import { z } from "zod";
 import type { Shell } from "../terminal/shell.js";
 import type { ClusterView } from "./cluster-view.js";

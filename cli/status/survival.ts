@@ -17,7 +17,7 @@ export interface Survival {
   readonly vipsWithoutBackend?: readonly string[];
 }
 
-/** Without `backends` only MUXes and Managers are judged; null: they could not be read. */
+/** Finds the single points of failure. `backends` omitted: only MUXes and Managers count; null: they are unreadable. */
 export function survivalOf(view: ClusterView, backends: readonly Backends[] | null = []): Survival {
   const announcing = view.muxes.filter(
     (row) => row.mux.state === "live" && !row.mux.drain && muxProblem(row, true).length === 0,

@@ -6,7 +6,7 @@ import { API_VERSION } from "../../lib/objects/kinds.js";
 export type Format = "table" | "wide" | "json" | "yaml" | "name";
 export const FORMATS: readonly Format[] = ["table", "wide", "json", "yaml", "name"];
 
-/** `alsoAccepted` are formats that the help does not show. The command prints the table for them. */
+/** Creates the option `-o`. `alsoAccepted`: formats that the help omits, and for which the command prints the table. */
 export function formatOption(formats: readonly Format[] = FORMATS, alsoAccepted: readonly Format[] = []): Option {
   const option = new Option("-o, --output <format>", "output format").choices(formats).default("table");
   const parse = option.parseArg!; // `choices` sets it

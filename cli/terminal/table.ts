@@ -11,7 +11,7 @@ export interface Paint {
   readonly columns?: number | undefined;
 }
 
-/** Cells may hold free text from operators. Newlines and other control characters would break the table. */
+/** Returns a cell's text, with spaces for control characters: free text from operators could break the table. */
 const textOf = (cell: Cell): string => {
   const text = typeof cell === "object" ? cell.text : String(cell);
   return text === "" ? "<none>" : text.replaceAll(/\p{Cc}+/gu, " ");

@@ -19,7 +19,7 @@ export function parsePastTime(text: string, nowMs: number, where: string): numbe
   return atMs;
 }
 
-/** Date.parse reads 30 February as a day of March. */
+/** False for a date that does not exist, such as 30 February, which Date.parse would read as a day of March. */
 function hasRealDay(text: string): boolean {
   const [, year, month, day] = (/^(\d{4})-(\d\d?)-(\d\d?)/.exec(text) ?? []).map(Number);
   return year === undefined || new Date(Date.UTC(year, month! - 1, day)).getUTCDate() === day; // set with `year`

@@ -8,7 +8,7 @@ import type { ananta } from "../../proto/gen/wire.js";
 import { timeText } from "../terminal/times.js";
 import { memberName } from "../../lib/objects/member-names.js";
 
-/** Time in ms beyond the window after which another replica is asked. The first one waits 1.5 s for silent hosts. */
+/** Time in ms after the measuring window at which a second replica is asked. Replicas wait 1.5 s for silent hosts. */
 const HEDGE_MS = 2_500;
 
 export interface Flows {

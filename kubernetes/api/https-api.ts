@@ -109,7 +109,7 @@ async function textOf(response: IncomingMessage): Promise<string> {
   return text;
 }
 
-/** The server answers with a `Status`, and a proxy in front of it with any text. */
+/** Returns the message in an error response: a `Status` in JSON from the API server, or any text from a proxy. */
 function reasonIn(text: string): string {
   try {
     return (JSON.parse(text) as { message?: string }).message ?? text;

@@ -141,5 +141,5 @@ export class Election {
   }
 }
 
-/** The API server wants exactly six digits after the point. */
+/** Formats a time as a Kubernetes MicroTime, which must have exactly six digits after the point. */
 const microTime = (wallMs: number): string => new Date(wallMs).toISOString().replace("Z", "000Z");

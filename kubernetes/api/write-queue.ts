@@ -1,5 +1,5 @@
 /**
- * Requests to the API server that run beside the passes, so that a slow server delays no change of the site. At most
+ * Writes to the API server, run in the background so that a slow server delays no reconciliation of the site. At most
  * one request waits for each key: the newest. One that fails is repeated, unless its resource has changed or is gone.
  *
  * A policy or a webhook may refuse or delay all writes in one namespace. Namespaces are therefore served round-robin,
@@ -106,7 +106,7 @@ export class WriteQueue {
     queue.isRepeating = false;
   }
 
-  /** Returns false after a failure, once the server's `Retry-After` has passed. */
+  /** Sends a request. If it must be repeated, waits for the server's `Retry-After`, queues it, and returns false. */
   async #send(queue: NamespaceQueue, request: Request): Promise<boolean> {
     const { key, rank } = request;
     const isNewest = (): boolean => this.#newest[rank].get(key) === request;

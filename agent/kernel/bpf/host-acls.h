@@ -19,7 +19,7 @@ struct acl_key {
 // The ACLs of endpoints. Value 0: denied.
 PREFIX_MAP(acls, struct acl_key, __u32, ACL_ENTRIES_MAX);
 
-// Returns the value of the peer's longest prefix; 0: the ACL does not allow a new flow with it.
+// Looks the peer up in an ACL. Returns the value of the longest matching prefix; 0: a new flow with it is denied.
 static __always_inline __u32 rank_by(void *map, __u32 acl, const struct address *peer) {
   if (acl == OPEN) return 1;
   struct acl_key key = {8 * (sizeof key.acl + sizeof key.peer), acl, *peer};

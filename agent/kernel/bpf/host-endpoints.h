@@ -9,9 +9,9 @@
 #include "host-acls.h"
 
 #define LIMITED_MEMBERS 1024
-#define KEPT_SYNS 1024       // a power of two
-#define SOURCE_ADDRESSES 256 // likewise
-#define KEPT_FINS 262144     // likewise
+#define KEPT_SYNS 1024       // size of `served.syns`; a power of two
+#define SOURCE_ADDRESSES 256 // size of `served.sources`; a power of two
+#define KEPT_FINS 262144     // size of `served.fins`; a power of two
 
 // `in`, `out`: translation of packets to and from the backend; port 0: unchanged. `at`: as in `endpoint_key`. `own`:
 // the backend's own address, even with floating IP. `from`: index of the interface that the backend sends by. `mss`:

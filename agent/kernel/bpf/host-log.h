@@ -16,13 +16,13 @@
 
 #define LOG_FOR_NEW_FLOWS (LOG_SIZE / 2)
 #define LOG_FOR_OPEN_FLOWS (LOG_SIZE - 1024) // the rest is for packets that other processors are writing
-#define LOOK_SEEN 1000                       // longer than the pauses of an idle agent, in units of 2^20 ns
+#define LOOK_SEEN 1000                       // the agent is late after this time (2^20 ns); an idle one pauses for less
 
 // A special value of `logged.interface`, like `FROM_WIRE`.
 #define FROM_SERVER 0xffffffff // this server itself has sent the packet
 
-// `epoch`: only older programs use it. `read`: number of packets that the agent has read. `alive`: time (`seen_now`) up
-// to which the agent has processed all logged packets.
+// State of the log. `epoch`: only older programs use it. `read`: number of packets that the agent has read. `alive`:
+// time (`seen_now`) up to which the agent has processed all logged packets.
 struct log_state {
   __u32 epoch, written, read, alive;
 };
@@ -31,7 +31,7 @@ struct logged {
   __u32 number, interface, length, seen;
   __u8 head[HEAD_BYTES];
 };
-// `kind`: the flags SYN, FIN and RST.
+// Key of `log_overflow`. `kind`: the packet's TCP flags SYN, FIN and RST.
 struct overflow_key {
   struct flow_key flow;
   __u32 kind;

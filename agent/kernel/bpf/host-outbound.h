@@ -22,7 +22,7 @@
 #define FREE_TRIES 8
 #define REUSE_TRIES 32
 
-// `from`: index of the interface that the backend sends by.
+// Key of `snat_policies`. `from`: index of the interface that the backend sends by.
 struct snat_policy_key {
   struct address dip;
   __u32 from, protocol;
@@ -89,7 +89,7 @@ __noinline __u32 choose_set(int is_ipv6) {
     return NO_SET;
   const __u32 *word = remote->word;
   __u32 hash = is_ipv6 ? mix_words(bpf_ntohl(word[0]), bpf_ntohl(word[1]), bpf_ntohl(word[2]), bpf_ntohl(word[3]))
-                       : mix_words(bpf_ntohl(word[3]), 0, 0, 0); // `firstIndexFor`
+                       : mix_words(bpf_ntohl(word[3]), 0, 0, 0); // the same hash as `firstIndexFor` in vip-choice.ts
   __u32 best = 0, set = NO_SET;
   for (__u32 at = 0; at < VIP_GROUPS && at < policy->group_count; at++) {
     const struct vip_group *group = &policy->groups[at];
@@ -119,7 +119,7 @@ static __always_inline bool meets_offer(const struct snat_session *session, __u3
   bool is_same_port = session->backend_port == bpf_ntohs(key->source_port);
   if (is_same_port && word & FOR_SAME) return true;
   if ((__s32)(now - session->seen) < 0) return false;
-  if (word & FOR_ANY) return !is_same_port; // the same port has reset its own attempt, or needs another range
+  if (word & FOR_ANY) return !is_same_port; // the old backend port reset its own attempt, or needs another range
   return word & FOR_NEWER && is_newer(&scratch->packet, &session->backend, is_same_port);
 }
 

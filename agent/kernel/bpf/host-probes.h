@@ -12,11 +12,11 @@
 #include "connections.h"
 
 // Times in units of 2^20 ns.
-#define LATE_SEEN 90 // less than the pause after which a MUX repeats a probe
+#define LATE_SEEN 90 // after this wait the kernel answers; less than a MUX's pause before it repeats a probe
 #define STALLED_SEEN 4800
 
 // An answer of the kernel has the lateness of the agent as its source port, in units of 2^27 ns.
-#define READS_LATENESS 1 // in the first word of a probe's `agent_mark`
+#define READS_LATENESS 1 // flag in the first word of a probe's `agent_mark`: the MUX understands the lateness
 #define LATENESS_SHIFT 7
 #define LATENESS_MAX 0x7ffe
 #define LATENESS_MISSING 0x7fff // the agent has no process

@@ -16,7 +16,7 @@ static __always_inline struct flow_key reply_key(const struct connection *connec
                            connection->remote_port, connection->dip_port, connection->protocol};
 }
 
-// (C1)
+// True if a backend's packet with this key belongs to a carried flow (C1).
 static __always_inline bool is_carried_key(const struct flow_key *key) {
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, key);
   return (pending && pending->stage != TAKEN) || find_flow(key);
@@ -91,7 +91,7 @@ static __noinline bool track_own_flow(const struct packet *packet) {
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &key);
   if (!pending || pending->stage != TAKEN) {
     if (find_flow(&key) || (pending && holds_source(pending, &key, now))) return false;
-    if (packet->is_reset) return true; // the stack refuses a late segment of a carried flow
+    if (packet->is_reset) return true; // the server's stack is resetting a late segment of a carried flow
     leave_to_agent(&key, TAKEN);
     pending = bpf_map_lookup_elem(&pending_flows, &key);
   }

@@ -86,7 +86,7 @@ static __always_inline bool is_sending_port(const struct address *backend, __be1
   return bpf_map_lookup_elem(&scopes, &scope) != 0;
 }
 
-// Returns 0 if the connection has no entry.
+// Returns the reply paths recorded for a connection; 0: it has no entry.
 static __always_inline struct reply_paths *paths_of(const struct connection *connection) {
   void *more = only_value(&further_ways);
   struct reply_paths *paths = more ? bpf_map_lookup_elem(more, connection) : 0;
@@ -256,7 +256,7 @@ static __always_inline void track_marked(const struct packet *packet) {
 static __noinline bool track_fin(struct __sk_buff *skb, const struct packet *packet) {
   struct served *served = only_value(&served_ports);
   struct tcphdr tcp;
-  __be16 length; // of the IP header; the frame may have padding
+  __be16 length; // the IP header's length field; the frame may be longer, with padding
   __u32 length_at = packet->is_ipv6 ? offsetof(struct ipv6hdr, payload_len) : offsetof(struct iphdr, tot_len);
   if (!served || bpf_skb_load_bytes(skb, ETH_HLEN + length_at, &length, sizeof length) ||
       bpf_skb_load_bytes(skb, packet->transport, &tcp, sizeof tcp))

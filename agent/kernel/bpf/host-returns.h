@@ -29,7 +29,7 @@ static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *
   *syn = (struct kept_syn){};
   __u32 at = ETH_HLEN + meta->outer_bytes, ip_bytes = ip_header_bytes(meta->is_ipv6);
   __u64 tcp_bytes = meta->tcp_bytes;
-  asm volatile("" : "+r"(tcp_bytes)); // else clang may test a copy
+  asm volatile("" : "+r"(tcp_bytes)); // else clang may bounds-check a copy, which the verifier rejects
   if (tcp_bytes < sizeof syn->tcp || tcp_bytes > sizeof syn->tcp + sizeof syn->options) return NOT_KEPT;
   if (bpf_skb_load_bytes(skb, at, syn->ip, ip_bytes) || bpf_skb_load_bytes(skb, at + ip_bytes, &syn->tcp, tcp_bytes))
     return NOT_KEPT;
@@ -49,7 +49,7 @@ static __noinline bool take_syn(const struct packet_meta *meta, const struct pen
   struct served *served = only_value(&served_ports);
   struct endpoint_stats *stats = stats_of(endpoint);
   __u64 index = pending->kept_at;
-  asm volatile("" : "+r"(index)); // else clang may test a copy
+  asm volatile("" : "+r"(index)); // else clang may bounds-check a copy, which the verifier rejects
   if (!returned || !served || !stats || index >= NOT_KEPT) return false;
   if (pending->is_answered || meta->data_bytes || meta->tcp_bytes != sizeof(struct tcphdr)) return false;
   struct kept_syn *syn = &returned->syn;
@@ -68,7 +68,7 @@ static __always_inline int restore_syn(struct __sk_buff *skb, const struct packe
   __u32 ip_bytes = ip_header_bytes(meta->is_ipv6), transport = ETH_HLEN + ip_bytes;
   __u32 check_at = transport + offsetof(struct tcphdr, check);
   __u64 tcp_bytes = tcp_bytes_of(&syn->tcp);
-  asm volatile("" : "+r"(tcp_bytes)); // else clang may test a copy
+  asm volatile("" : "+r"(tcp_bytes)); // else clang may bounds-check a copy, which the verifier rejects
   if (tcp_bytes < sizeof syn->tcp || tcp_bytes > sizeof syn->tcp + sizeof syn->options) return -1;
   if (bpf_skb_load_bytes(skb, transport, &returned->refusal, sizeof returned->refusal)) return -1;
   syn->tcp.check = returned->refusal.check;

@@ -30,7 +30,7 @@ enum hop_kind {
   BY_FRAME,    // `to` begins with the Ethernet addresses of frames
   INTO_SERVER, // as BY_FRAME, but to the interface's ingress: for another backend, the server itself, or its MUX
 };
-// `is_forced`: always redirect to this hop, because the kernel might choose another, such as a dead router.
+// A next hop. `is_forced`: always redirect to it, because the kernel might choose another, such as a dead router.
 struct hop {
   struct address to;
   __u32 interface;
@@ -41,13 +41,13 @@ struct prefix {
   __u32 bits;
   struct address address;
 };
-// `count` 0: the destination is unreachable. `is_overridable`: a matching entry of `source_routes` takes precedence.
+// The hops of a prefix; `count` 0: unreachable. `is_overridable`: a matching entry of `source_routes` takes precedence.
 struct route {
   __u32 count, is_overridable;
   __u16 hops[HOPS_PER_ROUTE];
 };
 
-// `is_overridable`: a matching entry of `vip_nics` takes precedence.
+// A value of `ingress_nics`. `is_overridable`: a matching entry of `vip_nics` takes precedence.
 struct ingress_nic {
   __u32 nic, is_overridable;
 };

@@ -50,9 +50,9 @@ enum session_word {
   FOR_ANY = 0x400,       // any first packet
   FOR_NEWER = 0x800,     // a SYN with a higher ISN and no older timestamp, or from the same port with a newer one
   FOR_SAME = 0x1000,     // any SYN from the same port of the backend
-  QUERY = 0x2000,        // one in the counter of unanswered DNS queries
+  QUERY = 0x2000,        // lowest bit of the counter of unanswered DNS queries
   QUERIES = 0xfe000,     // mask of that counter; once at its maximum, the counter stays there
-  GENERATION = 0x100000, // one in the counter that each first packet and each DNS query increments
+  GENERATION = 0x100000, // lowest bit of a counter that each first packet and each DNS query increments
 };
 #define GENERATIONS 0xfff00000u
 
@@ -65,8 +65,9 @@ enum session_word {
 struct tcp_numbers {
   __u32 sequence, timestamp;
 };
-// Ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER apply from then on. `free_at`: end of
-// the hold time. `backend`: the numbers after the backend's SYN, later after its FIN. `acknowledged`: its last ACK.
+// A SNAT session; ports are in host order. `seen`: time of the last packet; FOR_ANY and FOR_NEWER apply from then on.
+// `free_at`: end of the hold time. `backend`: sequence number and timestamp after the backend's SYN, later after its
+// FIN. `acknowledged`: the backend's last ACK number.
 struct snat_session {
   enum session_word word;
   __u32 seen, free_at;
@@ -86,9 +87,10 @@ struct port_set {
   __u32 begun, packets[2], bytes[2];
   __u32 usable[RANGES / 32];
 };
-// `renewed`: time of the last renewal (T3); 0: the agent gets all packets. `unlogged`: number of sessions begun
-// unlogged. `offered`: port ranges to search. `taken_at`: by `range_mark`, when a flow last began in a range.
-// `inside_marks`: by `inside_mark`, the number of the agent's UDP flows, which the kernel must not begin again.
+// The SNAT table. `renewed`: time of the last renewal (T3); 0: the agent gets all packets. `unlogged`: number of
+// sessions begun unlogged. `offered`: port ranges to search. `taken_at`: when a flow last began in each range, indexed
+// by `range_mark`. `inside_marks`: counts of the agent's UDP flows, which the kernel must not begin again, indexed by
+// `inside_mark`.
 struct snat_table {
   __u32 renewed, unlogged;
   struct port_set sets[PORT_SETS];

@@ -37,7 +37,7 @@ struct source_scratch {
   struct flow_key key, hint_key;
   struct address client;
   __u32 first, count, sequence, timestamp;
-  __u32 now, best_rank, best; // of `take_source`
+  __u32 now, best_rank, best; // clock reading of `take_source`, and its best source so far
   struct flow flow;
 };
 _Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_SOURCE");
@@ -66,7 +66,8 @@ static __always_inline bool holds_source(const struct pending_flow *pending, con
   return is_open_tcp && (pending->stage == LOGGED || pending->number) && state && is_pending(pending, state, now);
 }
 
-// True if the SYN is newer than `closed` (S3). A timestamp's high byte only rises for one client; others mostly differ.
+// True if the SYN is newer than the closed connection (S3): by the high bytes of their timestamps, else by sequence
+// number. Equal bytes suffice for the same client, whose timestamps only rise.
 static __always_inline bool is_newer_syn(const struct source_scratch *scratch, const struct pending_flow *closed) {
   __u8 first = scratch->timestamp >> TIMESTAMP_SHIFT;
   if (!first || !closed->timestamp_byte) return (__s32)(scratch->sequence - closed->tcp_state.next[0]) > 0;

@@ -85,7 +85,7 @@ HASH_MAP(addresses, struct address, enum address_flag, 16384);
 // Outer source addresses that may send encapsulated packets.
 HASH_MAP(muxes, struct address, __u32, 1024);
 
-// First bits of addresses.
+// Leading bits of the loopback, link-local and multicast prefixes.
 enum { LOOPBACK = 127, LINK_LOCAL = 0xa9fe, MULTICAST_FIRST = 224, IPV6_LINK_LOCAL = 0x3fa, IPV6_MULTICAST = 0xff };
 
 enum side { WIRE, CABLE, BRIDGE };
@@ -157,7 +157,7 @@ static __always_inline bool has_flag(const struct address *address, enum address
   return what && *what & flag;
 }
 
-// Last words of the addresses in `agent/dataplane/reserved.ts`, and the first one of their IPv6 forms.
+// Last 32 bits of the reserved addresses (`agent/dataplane/reserved.ts`), then the first 32 bits of their IPv6 forms.
 #define HEALTH_CHECK_SOURCE 0xa9fe6401
 #define HAIRPIN_SOURCE 0xa9fe6402
 #define LINK_LOCAL_PREFIX 0xfe800000

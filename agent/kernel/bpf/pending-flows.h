@@ -6,7 +6,7 @@
 #include "host-endpoints.h"
 #include "host-log.h"
 
-#define PENDING_SEEN 1000     // in units of 2^20 ns
+#define PENDING_SEEN 1000     // minimum time for which a new flow stays pending, in units of 2^20 ns
 #define UDP_IDLE_SEEN 114500  // two minutes
 #define FIRST_BYTES_MAX 65535 // number of bytes that a backend may send before the handshake completes
 
@@ -145,7 +145,8 @@ static inline __noinline int track_late_end(const struct flow_key *inside) {
   return 0;
 }
 
-// As `track_late_end`, for a client's reset of an offloaded flow. The server itself sends by the NIC where it receives.
+// As `track_late_end`, for a client's reset of an offloaded flow. If the backend is the server itself, its packets are
+// assumed to leave by the NIC that has received the reset.
 static inline __noinline int track_late_reset(struct __sk_buff *skb, const struct packet_meta *meta,
                                               const struct flow *flow) {
   __u32 from = flow->interface ? flow->interface : interface_of(skb);

@@ -10,7 +10,7 @@
 #define TCP_OPTION_TIMESTAMPS 8
 #define TCP_OPTION_TIMESTAMPS_BYTES 10
 
-// `timestamp` 0: the segment has none.
+// Scratch memory of `read_timestamp`. `timestamp` 0: the segment has none.
 struct option_scratch {
   __u32 timestamp;
   __u8 option[2];

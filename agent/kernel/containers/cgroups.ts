@@ -11,9 +11,9 @@
  * patterns therefore do not depend on that prefix.
  */
 
-/** The UID of a static pod is a hash without hyphens. */
+/** Matches a pod's UID in a cgroup path. The UID of a static pod is a hash without hyphens. */
 const POD = /[/-]pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})(?=\.slice|[/:]|$)/gm;
-/** A pod of Podman has no process of its own, so its id does not count. */
+/** Matches a container id in a cgroup path. It skips the id of a Podman pod, which has no process of its own. */
 const CONTAINER = /(?<!libpod_parent)[/-]([0-9a-f]{64})(?=\.scope|\/|$)/gm;
 
 export interface Owner {

@@ -4,7 +4,7 @@ import { z } from "zod";
 
 const ofDocker = z.object({ Name: z.string() });
 const ofPodman = z.array(z.object({ id: z.string(), names: z.array(z.string()).default([]) }));
-/** Podman lists containers that are started with --rm in the second file. */
+/** Files in which Podman lists its containers. The second has those that were started with --rm. */
 const PODMAN_LISTS = ["containers.json", "volatile-containers.json"];
 /** Length of the short container id that Docker and Podman print. */
 const SHORT_ID_LENGTH = 12;

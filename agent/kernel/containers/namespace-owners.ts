@@ -60,7 +60,7 @@ export class NamespaceOwners {
   }
 }
 
-/** Returns "" if the process has ended. */
+/** Reads a file of /proc/PID. Returns "" if the process has ended. */
 function read(pid: number | "self", file: string): string {
   try {
     return readFileSync(`/proc/${pid}/${file}`, "latin1");
@@ -69,7 +69,7 @@ function read(pid: number | "self", file: string): string {
   }
 }
 
-/** Field 22 of proc_pid_stat(5), the 20th after the name, which may contain spaces. NaN: the process has ended. */
+/** Start time in clock ticks: field 22 of proc_pid_stat(5), the 20th after the name. NaN: the process has ended. */
 function startTicksOf(pid: number): number {
   const stat = read(pid, "stat");
   return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19]);

@@ -128,7 +128,7 @@ async function otherNamespaces(): Promise<readonly FoundNamespace[]> {
   return found;
 }
 
-/** Null: the process has ended. */
+/** Returns the inode that identifies a process's network namespace; null: the process has ended. */
 const inodeOf = (pid: string): Promise<number | null> =>
   stat(`/proc/${pid}/net/dev`).then(
     ({ ino }) => ino,

@@ -23,7 +23,7 @@ export function ipv4Setting(name: string, setting: "rp_filter" | "arp_announce")
   }
 }
 
-/** True if Linux leaves out next hops of IPv4 that do not answer. A kernel without the setting has no multipath. */
+/** True if IPv4 multipath routes skip next hops that do not answer ARP, or if the kernel has no multipath. */
 export function avoidsSilentRouters(): boolean {
   try {
     return Number(readFileSync("/proc/sys/net/ipv4/fib_multipath_use_neigh", "latin1")) === 1;

@@ -85,6 +85,6 @@ export function removeAddresses(interfaceName: string, addresses: readonly IpAdd
 
 /** Undoes `withRoutesTo`. */
 export function removeRoutesTo(interfaceName: string, addresses: readonly IpAddress[]): void {
-  // A missing neighbour ends a batch, even with -force.
+  // One batch per address: a missing neighbour entry aborts an `ip` batch, even with -force.
   for (const address of addresses) ipBatch(["route", "neigh"].map((it) => `${it} del ${address} dev ${interfaceName}`));
 }

@@ -135,7 +135,7 @@ export class PacketSocket {
 
   #receiveLong(batch: PacketBatch, at: number, length: number): void {
     const read = (): number => recvfrom(this.fd, this.#long, FRAME_BYTES_MAX, MSG_DONTWAIT, null, null);
-    if (read() < 0) read(); // the first call only reports that the interface was down
+    if (read() < 0) read(); // retry: a read fails once to report that the interface was down
     const start = VNET_BYTES + ETHERNET_BYTES;
     batch.arena.set(this.#long.subarray(start, start + length), at);
   }
@@ -159,7 +159,7 @@ function segmentsIn(view: DataView, at: number, frameBytes: number): number {
   return Math.max(1, Math.ceil((frameBytes - headerBytes) / Math.max(1, segmentBytes)));
 }
 
-/** Up to this length a loop is faster than a view object. */
+/** Length in bytes up to which a loop copies faster than `subarray` and `set`. */
 const LOOP_BYTES = 128;
 
 function copy(batch: PacketBatch, at: number, from: Uint8Array, view: DataView, offset: number, length: number): void {

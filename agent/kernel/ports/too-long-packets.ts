@@ -22,7 +22,7 @@ export interface ErrorSources {
   readonly ipv6: AddressWords | null;
 }
 
-/** The result of a method is valid until the next call. */
+/** Builds the fragments or the ICMP error for a packet. The result of a method is valid until the next call. */
 export class TooLongPackets {
   readonly #header = createPacketHeader();
   /** Room for the longest packet in fragments of 576 bytes. */
