@@ -39,7 +39,7 @@ export const labelsOf = (name: string): Readonly<Record<string, string>> => ({
 function metadataFor(owner: Owner, view: EgressView, { key, family }: Rule) {
   const service = view.service(key);
   const parts = [`egress/${key}`, family, "pool"] as const;
-  // A short name is safe, as only administrators create EgressAddresses. After a rollback, release 0.4.0 needs it.
+  // The short name's weak hash is safe: only administrators create EgressAddresses. A rollback to 0.4.0 needs the name.
   if (service === null) return metadataOf(owner, shortNameOf(owner, ...parts), labelsOf(key));
   return poolMetadata(owner, groupLabels(owner, service), ...parts);
 }
@@ -80,7 +80,7 @@ export class Memberships {
     });
   }
 
-  /** Call this when the view has changed. Returns the groups to mark, also those that have lost their rule. */
+  /** Call when the view has changed. Returns the groups to reconcile, including those that have lost their rule. */
   outdate(): readonly string[] {
     this.#policy = null;
     const before = this.#groups;

@@ -29,7 +29,7 @@ export class MissingPods {
     this.#pools = pools;
   }
 
-  /** Calls `changed` with each key whose problem has changed, until the signal ends it. */
+  /** Calls `changed` with the key of each rule whose overdue addresses have changed, until the signal aborts. */
   async run(signal: AbortSignal, changed: (key: string) => void): Promise<void> {
     while (!signal.aborted) {
       const before = this.#overdue;

@@ -16,7 +16,7 @@ interface Settings {
   readonly spec?: { readonly bpfEnabled?: boolean };
 }
 
-/** Cilium falls back to the kernel's routing if kube-proxy or iptables' masquerade needs it. */
+/** True if Cilium routes in eBPF, past netfilter. It does not if kube-proxy or iptables' masquerade is in use. */
 function routesInBpf({ data = {} }: Settings): boolean {
   const isMasqueradeOff = (family: string): boolean =>
     data[`enable-${family}`] === "false" || data[`enable-${family}-masquerade`] === "false";

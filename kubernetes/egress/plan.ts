@@ -34,7 +34,7 @@ export interface EgressPlan {
 interface RuleClaim extends Claim {
   /** Reason why the requested address cannot be tried. */
   readonly problem: Problem | null;
-  /** Address that stays in the status without a Vip. */
+  /** Address that the status has now. It stays there if the claim gets no Vip. */
   readonly former: string | undefined;
 }
 

@@ -56,7 +56,7 @@ export interface Policy {
   readonly rules: readonly Rule[];
   /** Prefixes that no rule covers: the cluster's own. */
   readonly internal: readonly string[];
-  /** Prefixes of the nodes, whose routes may show further pod networks. Null: the settings name those networks. */
+  /** The nodes' addresses as prefixes, for agents to find pod networks in routes. Null: `podNetworks` is set. */
   readonly nodes: readonly string[] | null;
   /** True for an address of the node's known pod networks. Null: the node is not known. */
   isOnNode(node: string | null, address: string): boolean | null;

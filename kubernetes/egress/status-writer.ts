@@ -41,7 +41,7 @@ export class EgressStatusWriter {
     this.#failure = null;
   }
 
-  /** Reports a failed pass in resources without a status. The others keep theirs, because their traffic goes on. */
+  /** Reports a failed pass in EgressAddresses without a status. Others keep their status, as their traffic goes on. */
   failed(problem: Problem): void {
     this.#failure = problem;
   }

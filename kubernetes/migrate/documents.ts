@@ -6,7 +6,7 @@ import { matches, type Selector } from "../translate/selectors.js";
 
 /** Names go into commands that the report suggests, so they must be those that Kubernetes allows. */
 export const resourceName = z.string().regex(/^[a-z0-9][a-z0-9.:-]{0,252}$/, "is not a name of Kubernetes");
-/** YAML makes a number or a boolean of a value without quotes. */
+/** A scalar, converted to text. YAML reads some unquoted values as numbers or booleans. */
 export const scalar = z.union([z.string(), z.number(), z.boolean()]).transform(String);
 const texts = z.record(z.string(), scalar);
 

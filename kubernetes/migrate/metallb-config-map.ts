@@ -11,7 +11,7 @@ const config = z.object({
   bgpCommunities: z.record(z.string(), z.unknown()).default({}),
 });
 
-/** Marks a resource that does not exist in the cluster. */
+/** `apiVersion` of a resource that this file has converted, and that therefore does not exist in the cluster. */
 export const CONVERTED = "converted";
 
 const IRREGULAR: Readonly<Record<string, string>> = {

@@ -25,7 +25,7 @@ const OWNER: Owner = { tenant: "default", cluster: "any", loadBalancerClass: "an
 const texts = z.array(z.string()).optional();
 const port = z.looseObject({ port: z.number(), protocol: z.enum(["TCP", "UDP", "SCTP"]).default("TCP") });
 const ingress = z.array(z.looseObject({ ip: z.string().optional() }));
-/** A file may lack what the API server fills in. */
+/** Schema of a Service that may come from a file, and so may lack the fields that the API server fills in. */
 const written = z.looseObject({
   spec: z.looseObject({
     ports: z.array(port).default([]),

@@ -36,7 +36,7 @@ export class Findings {
     this.withoutEquivalent.add(`${subject}: ${effect}`);
   }
 
-  /** `from` is a command that prints the password. Returns the value that names the Secret. */
+  /** Adds the to-do of creating the Secret `name` from the output of the command `from`. Returns its reference. */
   copyPassword(name: string, from: string): Pick<Router, "passwordSecret"> {
     this.toDo.add(`${from} | kubectl create secret generic ${name} --namespace ananta --from-file password=/dev/stdin`);
     return { passwordSecret: { name } };

@@ -34,7 +34,7 @@ const anySpec = images.or(
   z.object({ template: z.object({ spec: images }) }).transform(({ template }) => template.spec),
 );
 
-/** Returns the workloads with a matching image; only they are validated. Non-static pods count if no owner matches. */
+/** Returns the workloads with a matching image. Non-static Pods are included only if nothing but Pods matches. */
 export function workloadsWith(documents: readonly Document[], image: RegExp): readonly Workload[] {
   const all = documents.flatMap((one): Workload | [] => {
     const at =

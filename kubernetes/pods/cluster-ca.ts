@@ -30,7 +30,7 @@ export interface ClusterCaOptions {
 }
 
 export class ClusterCa {
-  /** Null: the last round has published the CA and the nodes. */
+  /** Reason why the CA and the nodes are not published; null: the last round has published them. */
   problem: string | null = null;
   readonly #env: ControllerEnv;
   readonly #options: ClusterCaOptions;
@@ -42,7 +42,7 @@ export class ClusterCa {
     this.#options = options;
   }
 
-  /** Null until it is first published. */
+  /** The CA and nodes as published in the ConfigMap; null before the first publication. */
   get trust(): Trust | null {
     return this.#published?.trust ?? null;
   }

@@ -47,7 +47,7 @@ const lacksPods = ({ spec, status = {} }: Workload): boolean =>
     ? (status.currentNumberScheduled ?? 0) < (status.desiredNumberScheduled ?? 1)
     : (status.replicas ?? 0) < spec.replicas;
 
-/** Returns the latest cause, without what differs between pods. */
+/** Returns why a workload cannot create pods, from its latest warning Event, without details of a single pod. */
 function causeOf({ metadata }: Resource, warnings: readonly Warning[]): string | null {
   const own = warnings.filter(
     ({ involvedObject, reason }) => involvedObject.uid === metadata.uid && CAUSES.includes(reason),

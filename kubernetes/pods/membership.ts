@@ -42,7 +42,7 @@ export function insideSite(
   };
 }
 
-/** Returns a function that joins the site, at another Manager with each call. */
+/** Returns a function that joins the site. Each call asks the next Manager of the list. */
 function joiner({ managers }: PodSettings, token: string) {
   let attempts = 0;
   return (server: Pick<JoinOptions, "folder" | "name" | "address" | "roles">) =>

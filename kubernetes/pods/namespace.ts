@@ -95,7 +95,7 @@ export class Namespace {
     return (await this.api.request("PATCH", this.pathOf("configmaps", name), patch)) as WithData;
   }
 
-  /** Rejects with status 409 if another resource has the name by now. */
+  /** Deletes the resource if it exists. Rejects with status 409 if one with another UID has its name by now. */
   async delete(kind: Kind, { metadata: { name, uid } }: Resource): Promise<void> {
     await this.api.request("DELETE", this.pathOf(kind, name), { preconditions: { uid } }).catch(nullIfMissing);
   }

@@ -11,7 +11,7 @@ import { nodeIdOf, type Part, serverNameOf } from "./identities.js";
 import { hasDisk, openDisk } from "./managers/disk.js";
 import type { Namespace } from "./namespace.js";
 
-/** The chart sets them as variables of the environment. */
+/** Settings of a pod, which the chart passes in environment variables. */
 export const podSettings = z.object({
   namespace: processName,
   pod: z.string().min(1),

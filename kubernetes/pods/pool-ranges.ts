@@ -32,7 +32,10 @@ export function wholeRange(text: string): AddressRange | null {
   return prefix === null ? parseRange(tidied(text)) : wholePrefix(prefix);
 }
 
-/** `others`: the ranges of all pools. A prefix's ends are left out if a range has them, as release 0.4.0 allowed. */
+/**
+ * Returns the AddressPool's ranges for a pool of the chart. The first or last address of a prefix is left out if one of
+ * `others`, the ranges of all pools, contains it: release 0.4.0 allowed such an overlap.
+ */
 export function rangesFor({ addresses, avoidBuggyIPs }: WrittenPool, others: readonly string[]): readonly string[] {
   const taken = others.flatMap((text) => parseRange(tidied(text)) ?? []);
   const entries = addresses.map(tidied).map((text) => {

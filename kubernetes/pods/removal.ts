@@ -12,7 +12,7 @@ import type { Part } from "./identities.js";
  */
 const REFUSALS = 15;
 
-/** True if the DaemonSet or the namespace, whose pods go first, is deleted. False if the API server does not answer. */
+/** True if the part's DaemonSet or the namespace is gone or being deleted. False if the API server does not answer. */
 export async function isRemoved(api: KubernetesApi, namespace: string, part: Part, clock: Clock = nodeClock) {
   const stateOf = (path: string) =>
     api.request("GET", path).then(

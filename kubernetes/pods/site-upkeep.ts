@@ -100,7 +100,7 @@ export async function watchChanges(env: ControllerEnv, client: ObjectClient, sig
   };
   const watch = async (kind: string): Promise<void> => {
     while (!signal.aborted) {
-      // Without a time limit of 0, each broken watch would try again five times a second.
+      // `impatient` makes a broken watch fail at once. Otherwise it would retry five times a second.
       await watchObjects(impatient, { kind, signal }, { event: ({ type }) => type !== "progress" && changed() }).catch(
         changed,
       );

@@ -25,7 +25,7 @@ const trustData = z.object({
   clusterId: z.string().regex(/^[0-9a-f]+$/),
   /** The only valid CA, as PEM. */
   ca: z.string().refine(isCertificate),
-  /** `markOf` each existing node, separated by spaces. */
+  /** Marks (see `markOf`) of all existing nodes, separated by spaces. */
   nodes: z.string(),
   /** Pin of the CA under which the key of the MUXes was made. */
   muxKeyOf: z.string(),
@@ -39,7 +39,7 @@ export const readTrust = (data: unknown): Trust | null => trustData.safeParse(da
 /** Identifies a node in certificates: the last 48 bits of its UID. A new node of the same name has another mark. */
 export const markOf = (uid: string): string => uid.slice(-12);
 
-/** Accepts certificates of the CA unless their node was deleted. The keeper's, and those of 0.3.0, name no node. */
+/** Accepts the CA's certificates, except a deleted node's. Those of the keeper and of release 0.3.0 name no node. */
 export function ruleOf({ ca, nodes }: Trust): PeerRule {
   const { publicKey } = new X509Certificate(ca);
   const marks = new Set(nodes.split(" "));

@@ -12,7 +12,7 @@ import { isReady, type OwnPod } from "./resources.js";
 /** ConfigMap whose key `holder` is "PART/NODE/POD". */
 const LOCK_MAP = "ananta-upgrade";
 const POLL_MS = 1_000;
-/** Longest wait in ms. The chart's grace period is 300 s, and Kubernetes may need half of it to delete a namespace. */
+/** Longest wait in ms for the lock. It must end within the pod's grace period, which the chart sets to 300 s. */
 export const LOCK_WAIT_MS = 270_000;
 /** Number of polls in a row that must find the holder's successor ready, so that MUXes and hosts have seen it. */
 const READY_POLLS = 3;
@@ -28,7 +28,7 @@ interface Owner {
 /** Resolves when the pod may stop: at once, unless an upgrade replaces it. */
 export async function takeUpgradeLock({ clock, log }: ControllerEnv, namespace: Namespace, own: Owner): Promise<void> {
   let seen = { state: "", polls: 0 };
-  /** Returns the number of polls in a row with this state. */
+  /** Records the state that a poll has found, and returns how many polls in a row have found it. */
   const count = (state: string): number => {
     if (state !== seen.state) log.info("this pod works on until the upgrade can stop it", { state });
     seen = { state, polls: state === seen.state ? seen.polls + 1 : 1 };

@@ -70,13 +70,16 @@ async function tryAttempts(site: SiteView, claims: readonly Claim[]): Promise<Al
   }
 }
 
-/** `reason` is null if the attempt was accepted. An accepted fallback keeps the earlier refusal in the result. */
+/** Returns the allocation after one more attempt, refused for `reason` (null: accepted). Fallbacks keep the refusal. */
 function after({ refusal }: Allocation, attempt: Attempt, reason: string | null): Allocation {
   const decides = attempt.rank === "wanted" || (attempt.rank === "spare" && reason === null);
   return { accepted: reason === null ? attempt : null, refusal: decides ? reason : (refusal ?? reason) };
 }
 
-/** Retries refused Vips that accept any address: the Managers skip addresses that even a refused Vip names. */
+/**
+ * Applies the attempts, and returns the reasons of those refused. Refused Vips that accept any address are sent once
+ * more without the others, because the Managers assign no address that another Vip of the request names.
+ */
 async function applyAll(site: SiteView, attempts: readonly Attempt[]): Promise<ReadonlyMap<Attempt, string>> {
   const refused = new Map(await site.apply(attempts));
   const forAny = [...refused.keys()].filter(({ objects }) => objects.some(({ vip }) => vip?.address === ""));

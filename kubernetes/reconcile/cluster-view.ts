@@ -28,7 +28,7 @@ export interface ViewOptions {
   readonly left: (address: string) => void;
 }
 
-/** The addresses stay, because they affect the Services that share them. */
+/** Returns the Service without its status, except for the addresses: they affect the Services that share them. */
 const withoutStatus = (service: Service | null): Service | null =>
   service && {
     ...service,
@@ -59,7 +59,7 @@ export class ClusterView implements Cluster {
   readonly #servicesByShortGroup = new MultiIndex<Service>();
   readonly #servicesBySharingKey = new MultiIndex<Service>();
   readonly #servicesByAddress = { ipv4: new MultiIndex<Service>(), ipv6: new MultiIndex<Service>() };
-  /** By namespace and the first label of the selector. */
+  /** Services by their namespace and the first label of their pod selector. */
   readonly #servicesByLabel = new MultiIndex<Service>();
   readonly #slicesByService = new MultiIndex<Slice>();
   /** Cached addresses of all nodes; null: a node has changed since. */
@@ -177,7 +177,7 @@ export class ClusterView implements Cluster {
     return key === null ? [] : this.#servicesBySharingKey.get(key);
   }
 
-  /** Returns `groups` and, transitively, all groups with the same sharing key, or address of a status or a Vip. */
+  /** Adds to `groups`, transitively, all groups with the same sharing key, or the same address in a status or Vip. */
   withPeers(groups: readonly string[], site: Pick<SiteView, "vipsOf" | "vipAt">): readonly string[] {
     const all = new Set(groups);
     const seen = new Set<readonly Service[]>();

@@ -11,7 +11,7 @@ import type { SiteView, StoredVip } from "./site-view.js";
 
 export interface PlannedFrontend extends Frontend, Claim {
   readonly groups: readonly string[];
-  /** The last attempt, which leaves out the joining Services: their refusal must not block the present ones. */
+  /** Fallback attempt with only the Services already at the address, so that a refused newcomer cannot block them. */
   readonly withoutJoining?: Attempt | undefined;
 }
 
@@ -67,9 +67,9 @@ function frontendOf(planning: Planning, family: AddressFamily, sharers: Sharers)
 
 /** The result for a Service in one frontend. */
 interface Result {
-  /** The Vip with its ports; undefined: it is not served. */
+  /** The Vip that has the Service's ports; undefined: the Service is not served. */
   readonly vip?: StoredVip | undefined;
-  /** Names of its pools. */
+  /** Names of the Service's backend pools. */
   readonly pools?: readonly string[] | undefined;
   readonly problem: Problem | null;
 }

@@ -16,7 +16,7 @@ import { type PassInput, plan } from "./plan.js";
 import { type GroupResult, report } from "./reports.js";
 
 export interface PassResult {
-  /** Also covers `otherClaims`. */
+  /** Returns the Managers' answer to a claim of this pass, including one of the `otherClaims` given to `reconcile`. */
   readonly allocationOf: Allocations;
   readonly groups: ReadonlyMap<string, GroupResult>;
 }

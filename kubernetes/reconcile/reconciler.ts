@@ -263,7 +263,7 @@ export class Reconciler {
     this.#passes++;
   }
 
-  /** Writes a status with the chart's problems. Refused chart addresses are added only if the condition is False. */
+  /** Writes a Service's status, and appends the installation's problems: refused chart addresses only if not ready. */
   #write(service: Service, { condition, ...report }: Report): void {
     const { pods, addresses } = this.#installation;
     const ofAddresses = condition?.status === "False" && addresses !== null ? [addresses] : [];

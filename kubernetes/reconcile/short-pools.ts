@@ -15,7 +15,7 @@ export class ShortPools {
     if (/-[0-9a-f]{12}$/.test(name) && !this.#pools.has(name)) this.#pools.set(name, { namespace, fullName });
   }
 
-  /** See `ShortNames.keepsPool`. A pool without a full name goes to the first claim from its namespace. */
+  /** Implements `ShortNames.keepsPool`. A pool without a full name gets the first `name` from its own namespace. */
   claim(short: string, name: string, namespace: string | undefined): boolean {
     const pool = this.#pools.get(short);
     if (pool === undefined || pool.namespace !== namespace) return false;

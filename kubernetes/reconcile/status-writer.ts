@@ -60,8 +60,8 @@ export class StatusWriter {
     for (const [reason, all] of groupBy(added, (notice) => notice.reason)) {
       const status = all.some(({ isWarning }) => isWarning) ? "False" : "True";
       const event = { status, reason, message: all.map(({ message }) => message).join("\n") };
-      // The queue retries a refused Event while the Service has the notice. Only one report has AddressChanged, so
-      // that Event is retried while the Service exists.
+      // The queue retries a refused Event while the Service has the notice. The notice AddressChanged is in a single
+      // report and then disappears, so its Event is retried for as long as the Service exists.
       const isDue = (): boolean => {
         const now = this.#notices.get(key);
         return (

@@ -35,7 +35,7 @@ export interface FrontendInput {
   readonly family: AddressFamily;
   /** Services that are to share the address, in the order in which they get their ports. */
   readonly services: readonly Service[];
-  /** The Service whose namespace, group and sharing key are in the labels. */
+  /** The Service from which the Vip gets its labels for namespace, group and sharing key. */
   readonly labelled: Service;
   readonly candidates: readonly Candidate[];
   readonly backends: Backends;
@@ -68,7 +68,7 @@ interface Listener extends ServicePort, Backend {
 
 export const isSupported = ({ protocol }: ServicePort): boolean => protocol !== "SCTP";
 
-/** Name for a new Vip. One with the usual name may still exist, kept by Services that once shared it with this one. */
+/** Returns an unused name for a Service's new Vip. Services that shared its former Vip may still use the usual name. */
 export function vipNameOf(
   { owner, family, hasVip }: Pick<FrontendInput, "owner" | "family"> & { readonly hasVip: (name: string) => boolean },
   service: Service,

@@ -19,7 +19,7 @@ export const withoutEffect = (field: string, why: string, isWarning = true): Not
   isWarning,
 });
 
-/** Returns a notice for each field that is ignored at every feature level. The Service requests `addresses`. */
+/** Returns a notice for each field that is ignored at every feature level. `addresses`: those the Service requests. */
 export function ignoredFields({ metadata, spec }: RawService, addresses: readonly string[]): readonly Notice[] {
   const { annotations = {} } = metadata;
   const { trafficDistribution, externalIPs = [], loadBalancerIP, ports = [] } = spec;

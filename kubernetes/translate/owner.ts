@@ -32,7 +32,7 @@ const GROUP_ID_LABEL = "ananta/group-id";
 /** Label with the group's short name, by which a controller of an earlier release finds its objects. */
 export const GROUP_LABEL = "ananta/group";
 export const NAMESPACE_LABEL = "ananta/namespace";
-/** Label of a Vip with a hash of its sharing key. It shows which Service has changed its key since. */
+/** Label of a Vip with the hash of its Services' sharing key. A Service with another hash has changed its key. */
 export const SHARING_LABEL = "ananta/sharing-id";
 /** Label with the full name of a pool that is stored under its short name. */
 export const FULL_NAME_LABEL = "ananta/full-name";

@@ -18,7 +18,7 @@ import { groupLabels, type Owner, poolMetadata } from "./owner.js";
 import { type Member, plannedMembers, type PoolSpec, stickyFields } from "./pools.js";
 import type { Endpoint, Service, ServicePort } from "./resources.js";
 
-/** A UDP flow may never end, so the drain is short: as with kube-proxy, it moves when its pod leaves the endpoints. */
+/** Drain time of UDP pools. It is short, as UDP flows may never end. kube-proxy also moves them when their pod goes. */
 const UDP_DRAIN_SECONDS = 1;
 
 export function podBackends(owner: Owner, cluster: Cluster, hasStickyClients: boolean): Backends {

@@ -86,7 +86,7 @@ export interface Service {
   readonly healthCheckNodePort: number | null;
   /** Timeout of `sessionAffinity: ClientIP`; null: no affinity. */
   readonly affinitySeconds: number | null;
-  /** True for `ipFamilyPolicy: PreferDualStack`. */
+  /** True if one served address family is enough: `ipFamilyPolicy: PreferDualStack`. */
   readonly needsOneFamily: boolean;
   /** Prefixes of the clients that may connect, as written; empty: all may. */
   readonly sourceRanges: readonly string[];

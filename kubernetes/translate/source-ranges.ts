@@ -42,7 +42,7 @@ export function securityRules(ports: readonly GuardedPort[], family: AddressFami
             .slice(0, REFUSED_RULES)
             .map((peer) => ({ protocol: protocol.toLowerCase(), ports: [String(port)], peer })),
         );
-  // A group without any inbound rule would be open.
+  // End with a rule that denies everything: a security group without any inbound rule would allow all clients.
   const rest = { protocol: "all", peer: EVERYONE[family], action: "deny" };
   const rules = [...allowed.slice(0, REFUSED_RULES).map((rule) => ({ ...rule, action: "allow" })), rest];
   return rules.map((rule, at) => ({ direction: "in", ...rule, priority: at + 1 }));

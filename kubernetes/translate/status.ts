@@ -63,7 +63,7 @@ export const hasDetail = (service: Service, loadBalancerClass: string, detail: D
 export const firstProblem = (problems: readonly (Problem | null)[]): Problem | null =>
   problems.find((one) => one && !one.lacksSession) ?? problems.find(Boolean) ?? null;
 
-/** `all` has an outcome for each family of the Service, in order. `others` rank after its own problems. */
+/** Builds a Service's status from `all`, one outcome per family in order. The problems in `others` rank last. */
 export function reportOf(
   service: Service,
   choice: Choice,
@@ -134,7 +134,7 @@ function isDispensable(service: Service, { family, address, problem }: Outcome):
   );
 }
 
-/** Returns further addresses of the outcome's family in the status. They stay until the Service requests one. */
+/** Returns the status's other addresses of the outcome's family. They stay until the Service requests an address. */
 function furtherAddresses(service: Service, { family, address }: Outcome): readonly Ingress[] {
   const ofFamily = service.ingress.filter(({ ip }) => ip?.includes(":") === (family === "ipv6"));
   const others = ofFamily.filter(({ ip = "" }) => parseIpAddress(ip) !== address);

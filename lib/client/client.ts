@@ -54,9 +54,9 @@ export interface Pages<Response> {
 export type ReplicaStatus = ananta.v1.ClusterStatusResponse;
 
 export interface SurveyOptions {
-  /** Default true: replicas compute the digest of their state, which reads all of it. */
+  /** True (default): each replica computes the digest of its state, for which it reads the whole state. */
   readonly digest?: boolean;
-  /** Default false: counters of hosts are left out. */
+  /** True includes the hosts' traffic counters. Default false. */
   readonly traffic?: boolean;
   /**
    * Time limit in ms for each replica. Default: that of the client, but at most 2,000 more after the first answer.

@@ -21,7 +21,7 @@ export class OriginSource {
   readonly #env: Pick<Env, "clock" | "entropy">;
   #id = "";
   #sequence = 0;
-  /** Time in ms at which the session, or its latest successful change, began. */
+  /** Time in ms at which the session's latest successful change began; without one, the start of the session. */
   #confirmedMs = 0;
   #isKnown = false;
   /** Sequence numbers of the changes in flight, ascending. */

@@ -71,7 +71,7 @@ export async function watchObjects(
     });
     if (signal.aborted) return;
     if (error?.code === "FAILED_PRECONDITION") {
-      // A caller that gave an index does not expect the current state instead.
+      // Fail if the caller's own `fromIndex` is too old: that caller expects changes, not the current state.
       if (fromIndex === first && first > 0) throw error;
       listener.startingOver?.(error);
       fromIndex = 0;

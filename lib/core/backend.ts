@@ -4,7 +4,7 @@
  */
 
 export const IDENTITY_LENGTH_MAX = 128;
-/** Length of a Kubernetes namespace (63), a slash and the longest pod name (253). */
+/** Maximum length of a name: room for a Kubernetes namespace (63), a slash and the longest pod name (253). */
 export const BACKEND_NAME_LENGTH_MAX = 317;
 /** Characters of identities and names: printable ASCII without spaces, because the CLI prints them in columns. */
 export const BACKEND_TEXT = /^[!-~]*$/;

@@ -1,7 +1,7 @@
 /** Destinations for which a backend's flows use an outbound VIP. */
 
 export const DESTINATIONS_MAX = 256;
-/** Enough for the single addresses of a large cluster's nodes. Hosts search the list once for each new flow. */
+/** Maximum length of `except`: enough for each node of a large cluster. Hosts search the list once per new flow. */
 export const EXCEPTIONS_MAX = 1_024;
 export const PRIORITY_MAX = 65_535;
 

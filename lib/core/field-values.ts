@@ -1,4 +1,4 @@
-/** Types that follow from fields. Log commands and projection items are both defined as records of fields. */
+/** Derives value types from field definitions. Log commands and projection items are defined as records of fields. */
 
 interface Readable {
   readonly read: (...input: never) => unknown;

@@ -1,7 +1,7 @@
-/** Number of used slots that are never worth moving the items for. */
+/** The array is compacted only when `shift` has emptied more than this many slots at its front. */
 const USED_MIN = 64;
 
-/** First-in, first-out queue. Unlike that of a long array, its `shift` takes amortised constant time. */
+/** First-in, first-out queue. Its `shift` takes amortised constant time, unlike `Array.shift` on long arrays. */
 export class Fifo<Item> {
   #slots: (Item | undefined)[] = [];
   #head = 0;

@@ -1,4 +1,4 @@
-/** Bounds of the lease that lets a fenced pool's active member get data. It counts from the host's request. */
+/** Bounds of the lease without which a fenced pool's active member gets no packets. It starts when its host asks. */
 
 /** Minimum and default lease time in ms. */
 export const LEASE_MS = 2_000;

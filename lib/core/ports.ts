@@ -6,7 +6,7 @@
 
 /** Ports in a range, as in the paper. MUX entries and the wire format depend on it. */
 export const PORTS_PER_RANGE = 8;
-/** 1024 >> 3. */
+/** Number of the first range that can be granted, 1024 >> 3. */
 export const FIRST_RANGE = 128;
 /** One more than the last range, 65536 >> 3. */
 export const END_RANGE = 8192;

@@ -22,6 +22,6 @@ export function unitWord(text: string): string {
 /** One argument of a command in a unit, where "$" begins a variable, too. */
 export const unitArgument = (text: string): string => unitWord(text).replaceAll("$", "$$$$");
 
-/** A string of nftables, which has no escape for quotes. Null: the text cannot be written, or would be a pattern. */
+/** Quotes text for nftables. Null: it has a quote or control character, which cannot be escaped, or a "*" wildcard. */
 export const nftString = (text: string): string | null =>
   /["*]/.test(text) || CONTROL_CHARACTER.test(text) ? null : `"${text}"`;

@@ -57,7 +57,10 @@ export interface KernelSources {
   setPorts(ports: PortRun): void;
   /** Returns the source that the kernel has allocated to the client's flow, packed by `sourceWord`; 0: none. */
   given(flow: OffloadedFlow, addresses: readonly AddressWords[]): number;
-  /** Claims the flow's source and deletes its old kernel entry. False: in use. `isKnown`: the old flow has ended. */
+  /**
+   * Claims the flow's source, and deletes the kernel's pending entry for it. Returns false if the source is in use.
+   * `isKnown`: the caller knows that the source's previous flow has ended.
+   */
   take(flow: CarriedFlow, isKnown: boolean): boolean;
   /** True if the kernel has since given this source to another client, or this client another source. */
   isOutdated(flow: CarriedFlow): boolean;
@@ -66,7 +69,7 @@ export interface KernelSources {
   release(flow: CarriedFlow): void;
   /** Releases the sources that a previous agent process reserved and this process has not. */
   releaseFormer(): void;
-  /** Lets the backend's replies reach the agent without a `hold`. False: the server's own flow uses these ports. */
+  /** Lets the backend's replies reach the agent without `hold`. False: a flow of the server itself uses these ports. */
   expectAnswers(ends: CarriedEnds): boolean;
   /** Returns the client of a recent flow that the kernel began without logging it, or null. */
   unlogged(ends: CarriedEnds): ClientEnds | null;

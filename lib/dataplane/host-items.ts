@@ -338,7 +338,7 @@ const SITE = field.item("site", [], {
   hashKey: field.bytes,
 });
 
-/** Port ranges have no row: `host-item-codec.ts` converts them. */
+/** Definitions of all kinds of host items, except port ranges, which `host-item-codec.ts` converts. */
 export const HOST_ROWS = field.itemTable({ list: "host_items", receiver: "agent" }, [
   DIP,
   ENDPOINT,

@@ -80,7 +80,7 @@ export interface MemberReport extends PoolMember {
   readonly term: ActiveTerm | null;
 }
 
-/** Probes carry no health, so this `verdict` in a probe means: the new active member waits for its predecessor. */
+/** In a MUX's probe, which carries no health, this `verdict` means: the new active member waits for its predecessor. */
 export const TERM_WAITS: HealthVerdict = "failing";
 
 export interface HostProbeMessage {

@@ -10,7 +10,7 @@ import type { DipId, HostId, IpAddress, LogIndex, MuxId, PoolId, VipId } from ".
 import { AnantaError } from "../core/errors.js";
 import type { ValueOf, ValuesOf } from "../core/field-values.js";
 
-/** Names of a projection in error messages. */
+/** Words with which error messages identify a projection: its list of items, and its receiver. */
 export interface Source {
   /** Field of the update that has the items, such as "mux_items". */
   readonly list: string;
@@ -157,7 +157,7 @@ export function item<Kind extends string, Of extends Fields>(
   return { kind, key, ...codec } as Row<Kind, ValuesOf<Of>>;
 }
 
-/** Builds the table of a projection's rows, which serves items of all their kinds. */
+/** Combines rows, one per kind of item, into functions that handle an item of any of these kinds. */
 export function itemTable<Of extends Row>(source: Source, rows: readonly Of[]) {
   const byKind = new Map<string | undefined, Row>(rows.map((row) => [row.kind, row]));
   const rowOf = (item: Values): Row => byKind.get(item["kind"] as string) ?? assertNever(item as never);

@@ -14,7 +14,7 @@ import type { OffloadedFlow } from "./offloaded-flow.js";
 const { lengths } = HOST_BPF;
 export const SNAT_SESSIONS: number = lengths.snat_table.sessions;
 export const PORT_SETS: number = lengths.snat_table.sets;
-/** Maximum numbers of ranges in all port sets, and of the parts of a `SnatPolicy`. */
+/** Limits: ranges in all port sets together, then `classes` and `groups` of a `SnatPolicy`, and `sets` per group. */
 export const OFFERED_RANGES: number = lengths.snat_table.offered;
 export const PORT_CLASSES: number = lengths.snat_policy.classes;
 export const VIP_GROUPS: number = lengths.snat_policy.groups;
@@ -30,7 +30,7 @@ export const portOfCookie = (cookie: number): number => cookie & 0xffff;
 const OF_DIP = 0x8000_0000;
 const DIP_BITS = 28;
 export const cookieOfDip = (dipId: number): number => OF_DIP + (dipId < 2 ** DIP_BITS ? dipId : 0);
-/** 0: the cookie names no DIP. */
+/** Returns the id of the DIP that a cookie names; 0: none. */
 export const dipOfCookie = (cookie: number): number => (cookie < OF_DIP ? 0 : cookie & (2 ** DIP_BITS - 1));
 /** Returns the `number` argument for `otherPortOf`, 0..3, from a cookie that names a DIP. */
 export const otherOfCookie = (cookie: number): number => (cookie >>> (DIP_BITS + 1)) & 3;
@@ -40,7 +40,7 @@ export const isOfEstablished = (cookie: number): boolean => ((cookie >>> DIP_BIT
 export const isOfReturn = (cookie: number): boolean => cookie >= OF_DIP && isOfEstablished(cookie);
 export const isOfSession = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
 
-/** Returns alternative `number` for a client's port that is already in use at the backend; 0: the port itself. */
+/** Returns the `number`-th substitute for a client's port that is in use at the backend. Number 0: the port itself. */
 export const otherPortOf = (port: number, number: number): number =>
   number === 0 ? port : 1_024 + ((port - 1_024 + number + 64_512) % 64_512);
 
@@ -62,9 +62,12 @@ export interface SnatPolicy {
   /** Allows the remote addresses for which SNAT is needed. */
   readonly outside: Acl;
   readonly remotePortMax: number;
-  /** Security groups by the remote's port, ascending from 0. */
+  /** ACLs of the security groups, each for the remote ports from `firstPort` on. Sorted by port, beginning at 0. */
   readonly classes: readonly { readonly firstPort: number; readonly acl: Acl }[];
-  /** VIPs by remote: the first group of highest ACL rank wins. `sets`: indexes or `NO_SET`, see `firstIndexFor`. */
+  /**
+   * Groups of outbound VIPs. A flow uses the first group whose ACL gives its remote address the highest rank. `sets`
+   * has the port set of each VIP, or `NO_SET`. `firstIndexFor` selects the one that the flow tries first.
+   */
   readonly groups: readonly { readonly acl: Acl; readonly sets: readonly number[] }[];
 }
 
@@ -85,7 +88,10 @@ export interface Offer {
   readonly remotePort: number;
   readonly backendPort: number;
   readonly vipPort: number;
-  /** Flows from any backend port that may reuse it after `waitMs`. "newer": SYNs above `sequence` and `timestamp`. */
+  /**
+   * Which flows from any backend port may reuse the VIP port after `waitMs`. "newer": only SYNs whose numbers are above
+   * `sequence` and `timestamp`.
+   */
   readonly followers: "none" | "newer" | "all";
   readonly waitMs: number;
   readonly sequence: number;
@@ -99,9 +105,12 @@ export type SessionState = "open" | "lingering" | "over" | "gone";
 
 /** The session table shared with the kernel. `cookie` and `backendPort` identify the session expected at `index`. */
 export interface SnatTable {
-  /** Counts pins of the entry up or down. The kernel does not allocate a pinned entry. */
+  /** Changes the entry's reference count. The kernel gives no new session an entry whose count is above 0. */
   pin(index: number, count: 1 | -1): void;
-  /** Counts marks up or down. The kernel begins no UDP session whose backend-side flow hash is a counted `mark`. */
+  /**
+   * Changes the count of `mark`, a hash of the addresses and ports of a UDP flow as its backend sees them. The kernel
+   * begins no session for a flow whose mark has a count above 0.
+   */
   markInside(mark: number, count: 1 | -1): void;
   stateOf(index: number, cookie: number, backendPort: number): SessionState;
   /** Frees the entry if it still has this session. */

@@ -30,8 +30,8 @@ export interface MuxLayout {
 }
 
 /**
- * 20,000 endpoints, 100,000 DIPs and 1.6 M SNAT ports (Ananta §4) with a reserve. All tables together have about 105
- * MB, most of which is touched only when used.
+ * Default capacities of a MUX: 20,000 endpoints, 100,000 DIPs and 1.6 M SNAT ports (Ananta §4), plus headroom. All
+ * tables together have about 105 MB, most of which is touched only when used.
  */
 export const MUX_LAYOUT: MuxLayout = {
   vips: 32_768,
@@ -137,9 +137,9 @@ export const HELD_PACKET_BYTES = 2_048;
 
 /** Lifetimes of NAT entries in ms. */
 export interface NatTimeouts {
-  /** A SYN without an answer. */
+  /** TCP connection whose SYN has no answer yet. */
   readonly halfOpenMs: number;
-  /** RFC 5382 REQ-5: at least 2 hours 4 minutes, because TCP keepalives come every 2 hours. */
+  /** Idle TCP connection. RFC 5382 REQ-5: at least 2 hours 4 minutes, because TCP keepalives come every 2 hours. */
   readonly establishedMs: number;
   /**
    * Both FINs seen, but not the last ACK: the four minutes of RFC 5382 for transitory connections. A half-closed
@@ -156,7 +156,7 @@ export interface NatTimeouts {
    */
   readonly closedByRemoteMs: number;
   readonly resetMs: number;
-  /** RFC 4787 REQ-5: at least two minutes. */
+  /** Idle UDP flow. RFC 4787 REQ-5: at least two minutes. */
   readonly udpMs: number;
   /** DNS queries that have all been answered. */
   readonly udpAnsweredMs: number;

@@ -105,9 +105,9 @@ function withCarriers(size: number, active: readonly MuxPoolMember[]): MaglevTab
 }
 
 /**
- * Indexes of the members in the order of at least `count` turns. A turn costs the largest weight, and a member earns
- * its own weight in each round after the first (M2). The turns are sorted into their rounds by counting, because with
- * one heavy member among thousands of light ones nearly every round has a single turn.
+ * Returns at least `count` member indexes, in the order in which the members take slots. Each has a turn in the first
+ * round (M2). In later rounds a member earns its weight, and a turn costs the largest weight. A counting sort orders
+ * the turns by round, because with one heavy member among thousands of light ones most rounds have a single turn.
  */
 function turnsOf(members: readonly MuxPoolMember[], count: number): Uint16Array {
   const weightMax = members.reduce((most, { weight }) => Math.max(most, weight), 0);

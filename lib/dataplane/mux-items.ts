@@ -217,7 +217,7 @@ const SITE = field.item("site", [], {
   muxKey: field.unlessEmpty(field.bytes),
 });
 
-/** Port ranges have no row: `mux-item-codec.ts` converts them. */
+/** Definitions of all kinds of MUX items, except port ranges, which `mux-item-codec.ts` converts. */
 export const MUX_ROWS = field.itemTable({ list: "mux_items", receiver: "MUX" }, [
   VIP,
   RULE,
@@ -249,7 +249,7 @@ export function muxStoreKeyOf(key: string): string | number {
   return range < RANGES ? rangeNumber(vipId, protocol, range) : key;
 }
 
-/** `protocol` is 6 or 17. */
+/** Packs a SNAT range's identity into one number, its `muxStoreKey`. `protocol` is 6 or 17. */
 const rangeNumber = (vipId: number, protocol: number, range: number): number =>
   (vipId * 2 + (protocol >> 4)) * RANGES + range;
 

@@ -98,7 +98,7 @@ export interface EndpointStats {
 /** Maximum number of `KernelEndpoint`s. Each part of a port range counts as one. */
 export const KERNEL_ENDPOINTS_MAX: number = HOST_BPF.maps.vip_endpoints.entries;
 
-/** Number of records that are always usable. */
+/** Number of flow records in the kernel's first array, which always exists. `fit` adds further arrays. */
 export const FIRST_RECORDS: number = HOST_BPF.maps.records.entries;
 
 /** The kernel's table of offloaded flows. */
@@ -111,7 +111,7 @@ export interface KernelFlows {
   readonly hasAllEndpoints: boolean;
   /** Records of `RECORD_WORDS` words each, in memory shared with the kernel's program. */
   readonly records: Uint32Array;
-  /** Makes `records` records usable, or releases the memory beyond `FIRST_RECORDS`. False: out of memory. */
+  /** Grows the table to `records` records, or shrinks it to `FIRST_RECORDS` if that suffices. False: out of memory. */
   fit(records: number): boolean;
   /**
    * Adds a flow with the next `flush`. It stays offloaded while its record has this version. Returns false if the
@@ -193,7 +193,7 @@ export const RECORD_BYTES = RECORD.bytes;
 /** The agent's TCP state: `direction | tcpFlags << 8 | acks << 16`, then the sequence numbers of both FINs. */
 export const RECORD_SAVED = RECORD.saved;
 export const RECORD_COOKIE = RECORD.saved + 3;
-/** Flags in the word `RECORD_COOKIE`: this side has closed the connection, but the log was too full to report it. */
+/** Flags in the word `RECORD_COOKIE`: the remote or backend has closed, but the log was too full to report it. */
 export const LOST_END_OF_REMOTE = 1 << 29;
 export const LOST_END_OF_BACKEND = 1 << 30;
 export const LOST_ENDS = LOST_END_OF_REMOTE | LOST_END_OF_BACKEND;

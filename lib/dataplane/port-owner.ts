@@ -19,12 +19,12 @@ interface Table {
 export interface PortTables {
   /** Finds a rule, or `NOT_FOUND`. An all-port rule has port 0, and protocol 0 if it is for all protocols. */
   readonly rules: Table;
-  /** Both find the id of a DIP, or 0. */
+  /** Inbound NAT ports and SNAT ranges. Each table finds the id of the DIP that owns the port, or 0. */
   readonly nats: Table;
   readonly snat: Table;
 }
 
-/** Kind and target packed into one number, so that a look-up allocates nothing. See `kindOf` and `targetOf`. */
+/** A port's owner: its kind (`kindOf`) and its rule or DIP (`targetOf`) in one number, so look-ups allocate nothing. */
 export type PortOwner = number;
 
 /** `port` is ignored for protocols other than TCP and UDP, which match only all-port rules. */
@@ -47,6 +47,6 @@ export const kindOf = (owner: PortOwner): number => owner % KINDS;
 /** Returns the rule, or the id of the DIP. */
 export const targetOf = (owner: PortOwner): number => Math.floor(owner / KINDS);
 
-/** Returns the rule of either kind, or `NOT_FOUND`. */
+/** Returns the owner's rule, whether exact or all-port; `NOT_FOUND` if the owner is no rule. */
 export const ruleOf = (owner: PortOwner): number =>
   kindOf(owner) === EXACT_RULE || kindOf(owner) === ALL_PORTS_RULE ? targetOf(owner) : NOT_FOUND;

@@ -16,7 +16,7 @@ import type { TableDelta } from "./contract.js";
 import type { HostItem } from "./host-items.js";
 import type { MuxItem } from "./mux-items.js";
 
-/** Key of an item in this store: that of the view, or a shorter number for a port range. */
+/** Key of an item in this store: its text key in the projection or, for a port range, a number that saves memory. */
 export type StoreKey = string | number;
 
 export interface PlanStep<Item> {

@@ -71,7 +71,7 @@ export function readClientList(content: DataView): ClientList | null {
   return { poolId: content.getUint32(0), dipId: content.getUint32(4), clients };
 }
 
-/** Returns a quota's id. A pool has one quota for TCP clients, and one for UDP clients, whose sources can be forged. */
+/** Returns the id of an *account*, a quota of clients. A pool has one for TCP, and one for UDP, which can be forged. */
 export const accountOf = (poolId: number, isUdp: boolean): number => poolId * 2 + Number(isUdp);
 export const poolOfAccount = (account: number): number => account >>> 1;
 export const isUdpAccount = (account: number): boolean => (account & 1) === 1;

@@ -1,6 +1,6 @@
 /** Numbers that hosts keep for each VIP and backend (docs/reference/diagnostics.md). "In" is towards the backend. */
 
-/** Order matters: the first four are two pairs, each with the remote's count and then the backend's. */
+/** Names of the counters. Code relies on the order of the first four: packets, then bytes, each "in" before "out". */
 export const COUNT_NAMES = [
   "packetsIn",
   "packetsOut",

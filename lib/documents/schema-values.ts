@@ -138,7 +138,7 @@ export const labels = z
 
 // ---- groups ----
 
-/** Options that make a refinement run even if part of the value is invalid (S2 in schema.ts), so on any content. */
+/** zod options that run a refinement even if part of the value is invalid (S2 in schema.ts). It may get any input. */
 export function always() {
   return { when: () => true };
 }

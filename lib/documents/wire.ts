@@ -128,7 +128,7 @@ function documentValue(field: Field | undefined, value: unknown): unknown {
   return document;
 }
 
-/** True if a message value means "absent". 0 does, unless the field allows 0 and has another default (`optional`). */
+/** True if a message value means "absent". 0 counts as absent, unless the field allows 0 and has another default. */
 function isLeftOut(field: Field | undefined, value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0 && !(field?.type === "list" && field.isAlwaysShown);
   if (value === 0) return !(field?.type === "integer" && field.min === 0 && field.default !== 0);

@@ -202,7 +202,7 @@ export async function leaveSite(options: LeaveOptions): Promise<{ readonly voter
     return { voters: response.voters };
   }).catch((caught: unknown) => {
     if (!isUntrusted(caught)) throw caught;
-    // A site may replace its CA right after a removal.
+    // A server that knows of its removal has left already. The site may have replaced its CA right after that.
     if ([folder, ...roleFolders(folder)].some((one) => readServerFile(one, SERVER_FILES.removed) !== null))
       return { voters: [] };
     const message = "the Managers have a CA that this server does not trust; see ananta ca show on a server that works";
@@ -225,7 +225,10 @@ export async function trustPin(folder: string, pin: string, managers: readonly s
   return true;
 }
 
-/** Acquires, or with `done` releases, the site-wide lock for restarting MUX and agent. Returns another holder or "". */
+/**
+ * Acquires, or with `done` releases, the site-wide lock for the restart that gives MUX and agent their own keys.
+ * Returns the server that holds the lock instead; "": none.
+ */
 export function separateKeys(folder: string, { done }: { readonly done: boolean }): Promise<string> {
   const key = requireServerFile(folder, SERVER_FILES.key);
   return withPin(pinIn(folder) ?? "", knownManagers(folder), TIMEOUT_MS, async (client, pin) => {

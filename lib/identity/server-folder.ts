@@ -133,7 +133,7 @@ export const readServer = (folder: string): ServerRecord | null => readJson(fold
 export const readContact = (folder: string): z.infer<typeof contact> | null =>
   readJson(folder, SERVER_FILES.contact, contact);
 
-/** Throws after an I/O error: the list may be intact, and its epoch is needed to refuse pre-restore Managers. */
+/** Reads managers.json; null: missing or damaged. I/O errors throw: its epoch is needed to refuse outdated Managers. */
 function readManagers(folder: string): z.infer<typeof managerList> | null {
   try {
     return readJson(folder, SERVER_FILES.managers, managerList);
@@ -143,7 +143,7 @@ function readManagers(folder: string): z.infer<typeof managerList> | null {
   }
 }
 
-/** Returns null after any error: a caller that only looks for a Manager can try older addresses. */
+/** Returns the addresses in managers.json, or null after any error: the caller can then try older addresses. */
 const listedManagers = (folder: string): readonly string[] | null =>
   orNull(() => readManagers(folder))?.addresses ?? null;
 

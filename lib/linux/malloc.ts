@@ -2,7 +2,7 @@
 import koffi from "koffi";
 
 const M_MMAP_THRESHOLD = -3;
-/** glibc's initial value. By default it rises whenever a larger block is freed. */
+/** Size from which malloc uses mmap. It is glibc's initial value, which by default rises as larger blocks are freed. */
 const MMAP_THRESHOLD_BYTES = 128 * 1_024;
 
 function callIfThere(prototype: string, ...words: readonly number[]): void {

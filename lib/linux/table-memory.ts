@@ -7,7 +7,7 @@ const MADV_NOHUGEPAGE = 15;
 
 const addresses = new WeakMap<ArrayBufferLike, Pointer>();
 
-/** A reservation lasts as long as the process. */
+/** Table memory from anonymous mappings. Their address space stays reserved until the process ends. */
 export const PAGED_MEMORY: TableMemory = {
   reserve(length) {
     const { bytes, pointer } = reserveMemory(length);

@@ -6,7 +6,7 @@ export const usableMemory = (): number => Math.min(totalmem(), process.constrain
 
 const OVERCOMMIT = "/proc/sys/vm/overcommit_memory";
 
-/** Returns the memory in bytes for sparse tables: 1/16 under strict overcommit, where unused pages count too. */
+/** Bytes that sparse tables may reserve: `usableMemory`, or 1/16 of it if strict overcommit counts unused pages. */
 export function reservableMemory(): number {
   const isStrict = existsSync(OVERCOMMIT) && readFileSync(OVERCOMMIT, "utf8").trim() === "2";
   return usableMemory() / (isStrict ? 16 : 1);

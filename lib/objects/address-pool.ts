@@ -28,7 +28,7 @@ const interfaceName = text("the name of an interface", {
   pattern: INTERFACE_NAME,
   advice: "write it as in eth1 or eth0.30",
 });
-/** A router may have a link-local address, which `address` refuses. */
+/** Field for a router's address. It does not use `address`, which would refuse link-local addresses. */
 const router = text("an address", {
   accepts: (given) => parseIpAddress(given) !== null,
   advice: "write it as in 10.0.0.1",

@@ -263,7 +263,7 @@ export function plannedMembers({ members, maxMembers }: BackendPoolSpec): number
   return Math.max(maxMembers, members.length);
 }
 
-/** Column such as "2/3". The status also has former members that drain, which do not count. */
+/** Returns a column such as "2/3": members for which `counts` is true, of all. Removed, draining ones are ignored. */
 function fraction(counts: (member: ShownStatus["members"][number]) => boolean) {
   return ({ members }: BackendPoolSpec, status: ShownStatus): string => {
     return `${status.members.slice(0, members.length).filter(counts).length}/${members.length}`;

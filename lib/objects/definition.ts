@@ -33,7 +33,7 @@ export interface Definition<Spec> {
   /** Names on the command line, besides the kind in lower case and its plural. Help texts show the first. */
   readonly aliases: readonly string[];
   readonly spec: Field<Spec>;
-  /** Finds a value that needs a higher feature level than its field. Below it, the state machine also refuses it. */
+  /** Finds a value that needs a higher feature level than its field. The state machine refuses it below that level. */
   readonly laterPart?: (spec: Spec) => LaterPart | null;
   /** Columns of `ananta get`, and those that `-o wide` adds. */
   readonly columns: Columns<Spec>;

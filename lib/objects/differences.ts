@@ -22,7 +22,7 @@ export interface FieldChange {
   readonly after: unknown;
 }
 
-/** Fields of a record, or items of a list. Maps, because a label may be "constructor". */
+/** Fields of a record, or items of a list, by name. A Map, because a label such as "constructor" breaks an object. */
 type Parts = ReadonlyMap<string, unknown>;
 
 export const fieldChanges = (before: Version, after: Version): readonly FieldChange[] => [

@@ -18,7 +18,7 @@ interface Options<Default> {
   readonly description?: string;
   /** Value of a field that a document leaves out. */
   readonly default?: Default;
-  /** Stored value of a field that a document leaves out, if a document cannot write that value. */
+  /** Value stored if a document omits the field. Unlike `default`, it is a value that no document may write. */
   readonly absent?: 0 | "" | null;
   /** First feature level at which the field may be left out, if it was required before. */
   readonly absentSince?: number;
@@ -113,7 +113,7 @@ export type Field<Value = unknown> = Form &
   Options<unknown> & {
     /** First feature level with this field; see `since`. */
     readonly level?: number;
-    /** Exists only as a type. */
+    /** Carries the type `Value` for the compiler. It is never set at run time. */
     readonly __value?: readonly [Value];
   };
 

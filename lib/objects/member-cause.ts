@@ -44,7 +44,7 @@ export interface HostFindings {
   readonly drop: string;
   /** Ports of the backend that the host tried, the service's port first. */
   readonly ports: readonly { readonly port: number; readonly result: string }[];
-  /** Length of the service's accept queue, and the number of connections dropped during the test as it was full. */
+  /** Length of the service's accept queue. `queueFull`: connections dropped during the test because it was full. */
   readonly waiting: number;
   readonly queueFull: number;
 }
@@ -134,7 +134,7 @@ function portCause({ port, ports, waiting, queueFull }: HostFindings, known: Kno
   return service?.result === "silent" ? cause("machine-silent", `port ${port} does not answer`) : null;
 }
 
-/** Number of tested ports to consider. Other open ports suggest a wrong rule only if its port is open on no member. */
+/** Number of tested ports to consider: only the service's own port if it is open on some member, otherwise all. */
 export const triedPorts = (all: readonly Pick<HostFindings, "ports">[]): number =>
   all.some(({ ports }) => ports[0]?.result === "open") ? 1 : Infinity;
 

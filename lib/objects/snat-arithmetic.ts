@@ -18,7 +18,7 @@ import { protocolNumber, protocolsOf, type VipSpec } from "./vip.js";
 const PROMISED_SHARE_MAX = 0.75;
 
 export interface SnatArithmetic {
-  /** Number of VIP ports left for SNAT by rules and inbound NAT; the lower number of TCP and UDP. */
+  /** Number of VIP ports that rules and inbound NAT leave free for SNAT, for TCP or UDP, whichever has fewer. */
   readonly stockPorts: number;
   /** Maximum number of DIPs that may own ports: the sum of each pool's `maxMembers`, or its size if that is larger. */
   readonly dipsMax: number;

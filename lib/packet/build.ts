@@ -1,6 +1,6 @@
 /**
- * Builders of whole packets with valid lengths and checksums. Endpoints, our own replies (resets) and tests use them.
- * The data paths rewrite packets instead.
+ * Builders of whole packets with valid lengths and checksums, for packets that Ananta itself originates (such as
+ * resets), and for simulations and tests. Forwarded packets are rewritten instead.
  */
 import type { Ipv4 } from "../core/brands.js";
 import { foldSum, pseudoHeaderSum, sumWords } from "./checksum.js";

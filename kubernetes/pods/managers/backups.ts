@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { labelsOf, type Namespace, type WithData } from "../namespace.js";
 
-/** A Secret holds 1 MiB. */
+/** Maximum size of the part of a backup in one Secret. Kubernetes limits a Secret to 1 MiB. */
 const PART_BYTES = 900_000;
 const FACTS = "ananta/backup";
 /** Age in ms at which an incomplete backup is deleted. A younger one may be a second keeper's, during an upgrade. */

@@ -19,7 +19,7 @@ import { converge, mayStart, observe, readWorkload, restart, type Workload, writ
 
 /** Times in ms until the next round: after a step, while waiting for something, and when nothing is to do. */
 const PAUSE_MS = { step: 100, wait: 1_000, rest: 10_000 };
-/** Time in ms before spreading is tried again, after the scheduler has put a new Manager on a crowded node. */
+/** Time in ms without moving Managers to emptier nodes, after the scheduler has put a new one on a crowded node. */
 const SPREAD_MS = 3_600_000;
 /** Time in ms after which a wait or a failure is worth an Event. */
 const STUCK_MS = 30_000;
@@ -230,7 +230,7 @@ export class ManagerSet {
     }
   }
 
-  /** Returns the text of a failure that has lasted. A short one is no reason to write to all Services. */
+  /** Returns the text of a failure older than `STUCK_MS`, else null. Publishing it updates all Services. */
   #lasting(failure: { readonly text: string; readonly sinceMs: number } | null): string | null {
     const hasLasted = failure !== null && this.#env.clock.nowMs() - failure.sinceMs >= STUCK_MS;
     return hasLasted ? failure.text.slice(0, CAUSE_MAX) : null;

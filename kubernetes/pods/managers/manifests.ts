@@ -9,7 +9,7 @@ import { claimNameOf, type Member, podNameOf, PORTS } from "./record.js";
 export const WORKLOAD = "ananta-manager";
 /** Annotations of the Managers' pods. Their PVCs also have `EPOCH`. */
 export const [EPOCH, TEMPLATE_HASH] = ["ananta/epoch", "ananta/template"];
-/** The Services of release 0.3.0 select this label. */
+/** Label by which a Manager's Service selects its pod. It is a StatefulSet's label, as release 0.3.0 used one. */
 const POD_NAME = "statefulset.kubernetes.io/pod-name";
 
 const SPREAD = {
@@ -81,7 +81,7 @@ export function podOf(owner: PodTemplate, member: Member, epoch: number, avoided
     spec: {
       ...spec,
       volumes: spec.volumes.map((volume) => own.find((one) => one.name === volume.name) ?? volume),
-      // This spreads pods that start together. A joining pod is exempt: it would count the pod that it replaces.
+      // Spread pods that start together over the nodes. Not a joining pod: the pod that it replaces would be counted.
       ...(member.start === "join" && member.disk === null ? {} : { topologySpreadConstraints: [SPREAD] }),
       ...(avoided.length === 0 ? {} : { affinity: { ...spec.affinity, nodeAffinity } }),
     },

@@ -17,7 +17,7 @@ const DRAIN_MS = 120_000;
 /** Time in ms without a majority before a rebuild, in which survivors can start and a change of voters can end. */
 const REBUILD_MS = 10_000;
 
-/** A member, and what the API server shows of it. */
+/** A Manager of the record, with the state that the API server shows for it. */
 export interface ObservedMember extends Member {
   readonly node: string | null;
   /** True if its container has passed the kubelet's startup probe. */

@@ -50,7 +50,7 @@ export const newMember = (facts: Pick<Member, "id" | "start" | "hasClaim"> & Par
   ...facts,
 });
 
-/** Name of a Manager's pod and Service. It and the PVC's name match those of the StatefulSet of release 0.3.0. */
+/** Name of a Manager's pod and Service. Pods and PVCs have the names that release 0.3.0's StatefulSet gave them. */
 export const podNameOf = (id: number): string => `ananta-manager-${id - 1}`;
 export const claimNameOf = (id: number): string => `data-${podNameOf(id)}`;
 

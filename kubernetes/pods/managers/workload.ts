@@ -125,7 +125,10 @@ export async function restart(workload: Workload, id: number): Promise<void> {
 const shrinkStatefulSet = ({ namespace, statefulIds }: Workload): Promise<void> =>
   namespace.patch("statefulsets", WORKLOAD, { spec: { replicas: statefulIds - 1 } });
 
-/** Makes the resources match the record. The budget counts all pods, so it is set after deletions, before creations. */
+/**
+ * Makes the resources match the record. The PodDisruptionBudget counts all pods, so it is written after pods are
+ * deleted and before new ones are created.
+ */
 export async function converge(workload: Workload, situation: Situation, storage: Storage): Promise<void> {
   const { namespace, nodes, template, pods, services, claims, statefulIds } = workload;
   const { record, members } = situation;

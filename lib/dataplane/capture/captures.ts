@@ -116,7 +116,7 @@ export class Captures {
     }
   }
 
-  /** Loads packet `index` as form 1. True if form 0 resets a backend, and form 1 the remote end of that connection. */
+  /** True if `#form(0)` is a reset to a backend, and packet `index`, loaded into `#form(1)`, the one to its remote. */
   #isOtherReset(out: PacketBatch, index: number): boolean {
     const [toBackend, toRemote] = [this.#form(0), this.#form(1)];
     if (toBackend.point !== POINT.toBackend || !toBackend.isReset) return false;

@@ -89,7 +89,7 @@ export class PacketStore {
     return true;
   }
 
-  /** True if a block that `read` returns packets from has a packet of this flow, even if `read` skips that packet. */
+  /** True if the store has a packet of this flow. It checks whole blocks, so `read` may still skip that packet. */
   hasFlow(flow: number): boolean {
     return this.#blocks.some((block) => block.flows.has(flow) && this.#hasWanted(block));
   }

@@ -137,8 +137,8 @@ export class BpfObject {
   }
 
   /**
-   * Loads the file with one of its programs; null: with none. libbpf loads an object only once, and keeps the whole
-   * file in memory. So `take` keeps the descriptors that it needs, and the object is closed.
+   * Loads the file with only the program `wanted`; null: with no program. libbpf loads an object only once, and keeps
+   * the whole file in memory. So `take` keeps the descriptors that it needs, and the object is closed.
    */
   #load<T>(
     wanted: string | null,

@@ -30,7 +30,7 @@ export function loadRefusal(failed: FailedLoad): AnantaError {
 
 function explanation({ code, warnings }: FailedLoad): string {
   const log = /-- BEGIN [A-Z ]*LOG -+\n(.*)-- END [A-Z ]*LOG/s.exec(warnings)?.[1] ?? "";
-  // A message may lack the end of its line.
+  // The verifier's last message may lack a newline, so also split before the statistics that follow it.
   const reason = log.split(/\n|(?=processed \d+ insns)/).findLast((line) => !NOT_A_REASON.test(line));
   if (reason !== undefined)
     return `its verifier says "${reason.trim()}"; use a kernel that docs/reference/kernels.md lists, and report this message`;

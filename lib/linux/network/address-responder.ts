@@ -87,8 +87,8 @@ export class AddressResponder {
   }
 
   /**
-   * Answers for exactly these addresses from now on. Duplicate-address probes (`othersWith`) are answered only for
-   * `defended`, which is then announced too: neighbours may have learned the prober's MAC. `held`: the addresses that
+   * Answers for exactly `addresses` from now on. Duplicate-address probes (`othersWith`) are answered only for those in
+   * `defended`, followed by an announcement: neighbours may have learned the prober's MAC. `held`: the addresses that
    * are not being handed over. They are announced when the kernel of a hung or killed MUX answers for them.
    */
   answerFor(addresses: readonly IpAddress[], defended = addresses, held = defended): void {

@@ -64,7 +64,7 @@ export class NeighbourResolver {
     const nowMs = this.#kernel.nowMs();
     let pauseMs = CONFIRM_MS;
     for (const kept of this.#kept.values()) {
-      // A probe needs no tick before the next one is due: `answered` ends it.
+      // While a probe is open, no tick is needed until the next confirmation is due: `answered` handles the reply.
       if (kept.phase === "probing") {
         pauseMs = Math.min(pauseMs, kept.sinceMs + CONFIRM_MS - nowMs);
         continue;
@@ -127,7 +127,7 @@ export class NeighbourResolver {
     return hasLost;
   }
 
-  /** Time in ms by which confirmations may be early. With few neighbours, they share the tick of one that is due. */
+  /** Time in ms by which confirmations may be early, so that a few neighbours are all confirmed in the same tick. */
   #earlyMs(): number {
     if (this.#kept.size * CONFIRM_MS_PER_HOST > CONFIRM_MS) return 0;
     const nowMs = this.#kernel.nowMs();

@@ -13,7 +13,7 @@ export interface Uplink {
   readonly ownAddress: IpAddress;
   readonly ownAddressIpv6: IpAddress | null;
   /**
-   * Routers of the settings, else of this interface's default routes at the start; null: none. `router` may be IPv6.
+   * Routers for IPv4 and IPv6, from the settings or else the default routes at start. `router` may be an IPv6 address.
    */
   readonly router: IpAddress | null;
   readonly routerIpv6: IpAddress | null;

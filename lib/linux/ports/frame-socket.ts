@@ -14,7 +14,7 @@ const SO_SNDBUFFORCE = 32;
 const SO_MARK = 36;
 const SOL_PACKET = 263;
 const PACKET_VNET_HDR = 15;
-/** Room for frames that wait for a NIC. */
+/** Size of the socket's send buffer, which holds the frames that wait for a NIC. */
 const ROOM_BYTES = 4 << 20;
 
 export class FrameSocket {

@@ -42,7 +42,7 @@ export const QUEUE_PACKETS = 4_096;
 const PACKETS_PER_TURN = 2_048;
 /** Capacity of a receive batch. It has room for the longest packet. */
 const BATCH = { packets: 256, bytes: 1 << 19 };
-/** Offset of `PacketBatch.sources` in a frame. */
+/** Offset in a frame of the packet's word of `PacketBatch.sources`: the last four bytes of the source MAC address. */
 const SOURCE_AT = VNET_BYTES + 8;
 
 /**
@@ -59,7 +59,7 @@ export class TapDevice {
   readonly #out = new DataView(new ArrayBuffer(FRAME_BYTES_MAX));
   #stopWaiting: readonly (() => void)[] = [];
   #unsent = 0;
-  /** The kernel's count of dropped packets, and the number of packets that had been read when it was taken. */
+  /** The kernel's drop counter at its last reading, and the number of packets read from the device by then. */
   #dropped = 0;
   #readBefore = 0;
 
@@ -194,7 +194,7 @@ class TapQueue {
   }
 }
 
-/** Sets `noqueue`. The tap has its own queues, and the kernel would add an equally long qdisc for each of 256. */
+/** Sets the qdisc `noqueue`. The tap has its own queues, and the kernel would add an equally long qdisc to each. */
 function removeQdisc(index: number): void {
   const message = new DataView(new ArrayBuffer(20)); // struct tcmsg
   message.setInt32(4, index, true);
