@@ -43,7 +43,7 @@ export class EpochFence {
       throw this.#error(`${config.dataFolder}/${SUPERSEDED_FILE}`);
   }
 
-  /** On a joined server, queries the other Managers' epochs before serving: this one is often the only voter. */
+  /** Starts watching. On a joined server it first asks for the others' epochs: it may be a majority by itself. */
   async start(): Promise<void> {
     this.#state = "watching";
     const error = this.#outside.ca?.epochAt === undefined ? null : await this.#ask(START_MS);

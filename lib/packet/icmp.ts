@@ -115,7 +115,7 @@ export const isTooBig = ({ family, icmpType, icmpCode }: PacketHeader): boolean 
 export const tooBigMtu = (view: DataView, { family, transportOffset }: PacketHeader): number =>
   family === 6 ? view.getUint32(transportOffset + ICMPV6_MTU) : view.getUint16(transportOffset + ICMP_NEXT_HOP_MTU);
 
-/** Verifies the checksum of the whole message, for either family. Checked before a message changes our state. */
+/** Verifies the checksum of the whole message, for either family. Call it before acting on the message. */
 export function hasGoodIcmpChecksum(view: DataView, header: PacketHeader): boolean {
   const { family, offset, headerBytes, totalBytes, transportOffset } = header;
   const messageBytes = totalBytes - headerBytes;

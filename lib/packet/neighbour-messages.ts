@@ -23,13 +23,13 @@ const ARP_BYTES = 42;
 const ARP_REQUEST = 1;
 const ARP_REPLY = 2;
 
-/** Offset of the next header in an Ethernet frame with an IPv6 packet, and of the ICMPv6 type without extensions. */
+/** Offsets in an Ethernet frame: IPv6's "next header" field, and the ICMPv6 type without extension headers. */
 export const NEXT_HEADER_AT = ETHERNET_BYTES + 6;
 export const ICMPV6_TYPE_AT = ETHERNET_BYTES + 40;
 const HOP_LIMIT_AT = ETHERNET_BYTES + 7;
 const TARGET_AT = ICMPV6_TYPE_AT + 8;
 const DISCOVERY_BYTES = TARGET_AT + 16;
-/** Neighbour discovery requires the highest value, which shows that no router has forwarded the packet. */
+/** Hop limit that neighbour discovery requires: the highest, which shows that no router has forwarded the packet. */
 const HOP_LIMIT = 255;
 
 const TARGET_LINK_ADDRESS = 2;
@@ -58,7 +58,7 @@ export function readNeighbourQuestion(frame: Uint8Array): NeighbourQuestion | nu
   return type === ETHERTYPE_IPV6 ? readSolicitation(frame, view) : null;
 }
 
-/** True for this operation with Ethernet addresses of 6 bytes, and IPv4 addresses of 4 bytes. */
+/** True if the frame's ARP header has this operation code, and is for Ethernet and IPv4 addresses. */
 const isArp = (view: DataView, operation: number): boolean =>
   view.getUint32(14) === 0x0001_0800 && view.getUint32(18) === (0x0604_0000 | operation);
 

@@ -6,7 +6,7 @@
 import { foldSum, sumWords } from "./checksum.js";
 import { IPV4_CHECKSUM, IPV4_HEADER_BYTES, IPV4_ID } from "./ipv4.js";
 
-/** Unmarked tunnel packets have ID 0. Segments of a GSO packet count up from 0, and stay far below this value. */
+/** IPv4 identification of relayed packets. Others have 0, or as GSO segments count up from 0 and stay far below. */
 const RELAY_ID = 0xa17a;
 
 /** Marks the tunnel packet whose outer IPv4 header is at `at`. */

@@ -161,7 +161,7 @@ export const innerOffset = (outer: PacketHeader): number =>
 /** Number of bytes from `innerOffset` to the end of the tunnel packet. */
 export const innerLength = (outer: PacketHeader): number => outer.offset + outer.totalBytes - innerOffset(outer);
 
-/** The bits of the flow's hash that the outer headers carry: 20 with IPv6, else 14 with UDP, else none. */
+/** Returns the bits of the flow's hash in the outer headers: 20 bits with IPv6, else 14 bits with UDP, else 0. */
 export function hashOf(view: DataView, outer: PacketHeader): number {
   if (outer.family === 6) return view.getInt32(outer.offset) & 0xf_ffff;
   return outer.protocol === PROTOCOL_UDP ? view.getUint16(outer.transportOffset) & ~ENTROPY_PORT_FIRST : 0;

@@ -11,10 +11,10 @@ export const HOST_ITEMS: ItemCodec<HostItem> = {
   decode: (update) => decodeStep(update, update.hostItems.map(decodeHostItem)),
 };
 
-/** Name of a member of the message `HostItem`. */
+/** Name of a field in the oneof `item` of the message `HostItem`. */
 type Member = NonNullable<ananta.v1.HostItem["item"]>;
 
-/** Kinds of the members that are not named after their kind. */
+/** Item kind of each oneof field whose name differs from that kind. */
 const KIND_OF: Partial<Record<Member, HostItem["kind"]>> = {
   carrierDip: "dip",
   portDip: "dip",
@@ -23,7 +23,7 @@ const KIND_OF: Partial<Record<Member, HostItem["kind"]>> = {
   mirrorSource: "mirror-source",
 };
 
-/** An item with fields that an older agent must not ignore is sent as a member which that agent refuses. */
+/** Returns the item's oneof field. Data that an older agent must not ignore goes in a field which it refuses. */
 function memberOf(item: HostItem): Member {
   if (item.kind === "dip" && item.memberId !== undefined) return "carrierDip";
   if (item.kind === "dip" && item.backendId !== undefined) return "portDip";
@@ -42,7 +42,7 @@ export function encodeHostItem(item: HostItem): ananta.v1.HostItem.$Properties {
 function decodeHostItem(wire: ananta.v1.HostItem): HostItem {
   const { range } = wire;
   const { source } = HOST_ROWS;
-  // Port ranges are the most frequent items, and a literal is faster than a row.
+  // Port ranges are the most frequent items, so they bypass the slower table-driven decoder.
   if (range)
     return {
       kind: "range",

@@ -16,7 +16,7 @@ export const encodeMuxItem = (item: MuxItem): ananta.v1.MuxItem.$Properties =>
 function decodeMuxItem(wire: ananta.v1.MuxItem): MuxItem {
   const { snat } = wire;
   const { source } = MUX_ROWS;
-  // Port ranges are the most frequent items, and a literal is faster than a row.
+  // Port ranges are the most frequent items, so they bypass the slower table-driven decoder.
   if (snat)
     return {
       kind: "snat",

@@ -43,7 +43,7 @@ export function overheadOf(headers: IncomingHttpHeaders): number {
 export type Hold = (byteCount: number) => boolean;
 
 export class CallLimit {
-  /** The server's HTTP calls count here, too. */
+  /** Memory limit of the server, shared by its gRPC and HTTP calls. */
   readonly memory: MemoryLimit;
   readonly #bidiPaths: ReadonlySet<string>;
   /** Open calls, by their number. */

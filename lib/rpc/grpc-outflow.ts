@@ -17,7 +17,7 @@ export class Outflow {
   #queuedBytes = 0;
   #blocked = false;
 
-  /** `hold` is called with each change of the waiting bytes. */
+  /** `hold` is called with each change in the number of queued bytes, for memory accounting. */
   constructor(stream: Writable, drained: () => void, hold: (byteCount: number) => void = () => {}) {
     this.#hold = hold;
     this.#stream = stream;

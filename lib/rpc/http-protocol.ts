@@ -11,7 +11,7 @@ import type { TLSSocket } from "node:tls";
 
 /** Time limit in ms for the first bytes. */
 const FIRST_BYTES_MS = 10_000;
-/** HTTP/2 begins like a request with this method (RFC 9113 §3.4). No method is shorter. */
+/** First bytes of the HTTP/2 preface (RFC 9113 §3.4). No HTTP/1.1 method is shorter, so three bytes decide. */
 const PREFACE = "PRI";
 
 export const isGrpc = (headers: IncomingHttpHeaders): boolean =>

@@ -102,13 +102,13 @@ export class MemoryLimit {
     return true;
   }
 
-  /** Safe to call twice. */
+  /** Marks the end of the work that `beginWork` started. Safe to call twice. */
   endWork(holding: Holding): void {
     this.#setBusy(holding, false);
     this.#releaseIfOver(holding);
   }
 
-  /** Safe to call twice. */
+  /** Closes the holding. Its bytes are released as soon as it is not busy. Safe to call twice. */
   close(holding: Holding): void {
     holding.isOpen = false;
     this.#releaseIfOver(holding);

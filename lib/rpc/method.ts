@@ -71,7 +71,7 @@ export type RequestsOf<Service, Types> = {
     : never;
 };
 
-/** `types` is the namespace of the package that contains the message classes. */
+/** Returns all methods of a generated service. `types` is the package's namespace, which has the message classes. */
 export function callsOf<Service extends object>(
   service: { readonly prototype: Service },
   types: object,

@@ -11,8 +11,8 @@ export interface PublicServices {
 }
 
 /**
- * `names` are full names such as "ananta.v1.Operator". All are NOT_SERVING until `setServing`; "" means the whole
- * server.
+ * Creates health and reflection for the services `names`, such as "ananta.v1.Operator". Each of them, and the whole
+ * server (the name ""), is NOT_SERVING until `setServing`.
  */
 export function publicServices(names: readonly string[]): PublicServices {
   const all = ["", ...names];

@@ -32,7 +32,7 @@ export function outOfMemory(): AnantaError {
   return new AnantaError("STAGE_OVERLOADED", message, { retryAfterMs: FULL_RETRY_MS });
 }
 
-/** Throws INVALID_ARGUMENT for a message that the peer would refuse to receive. */
+/** Encodes a message. Throws INVALID_ARGUMENT if the peer would refuse to receive it. */
 export function encodeMessage<T>(codec: Codec<T>, path: string, message: T): Uint8Array {
   const bytes = codec.encode(message);
   if (bytes.length > MESSAGE_BYTES_MAX) {

@@ -1,7 +1,7 @@
 /** Aligns a process's periodic timers, so that they share wake-ups. Waking up is most of an idle process's cost. */
 import type { Clock, Timer } from "./env.js";
 
-/** Share of the period (at most of a tick) by which a timer may fire early. `untilNext` skips a deadline that near. */
+/** How early a timer may fire, as a fraction of min(period, `TICKER_MS`). `untilNext` skips a deadline that near. */
 const EARLY_SHARE = 1 / 8;
 
 /** Interval in ms of periodic work in a busy process. */

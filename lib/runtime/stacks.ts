@@ -23,5 +23,5 @@ export function stackOf(error: Error): string | undefined {
   }
 }
 
-/** Without the flag Node kept no source maps when it loaded the modules, so there is nothing to switch on. */
+/** True if Node has kept the source maps of the modules. Otherwise mapping cannot be switched on. */
 const mapped = process.execArgv.includes("--enable-source-maps");

@@ -1,7 +1,7 @@
 /** Server keys, and the signatures that prove possession of a private key (`KeyProof` in servers.proto). */
 import { createHash, createPublicKey, generateKeyPairSync, type KeyObject, sign, verify } from "node:crypto";
 
-/** With `successor`, a CA's key signs the pin of the next CA. `role-keys.ts` explains `grant`. */
+/** What a proof is valid for. `successor`: a CA's key signs the next CA's pin. `grant`: see `role-keys.ts`. */
 export type ProofPurpose = "join" | "renew" | "leave" | "credential" | "successor" | "grant" | "separate";
 
 export interface KeyProof {
@@ -30,7 +30,7 @@ export const newKey = (): string =>
 
 export const secretHashOf = (secret: string): string => sha256(secret);
 
-/** `key` is a private key as PEM. */
+/** Signs a proof that the caller has `key`, a private key as PEM. */
 export const proofOf = (key: string, purpose: ProofPurpose, pin: string): KeyProof => ({
   publicKey: derOf(createPublicKey(key)),
   signature: sign("sha256", signedText(purpose, pin), key),

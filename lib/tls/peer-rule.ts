@@ -17,7 +17,7 @@ export function setPeerRule(next: PeerRule): void {
   for (const [socket, certificate] of admitted) if (next(certificate) !== null) socket.destroy();
 }
 
-/** Returns the reason for a refusal, or null. */
+/** Returns why the rule refuses a new connection, or null. An admitted one is checked again when the rule changes. */
 export function applyPeerRule(socket: Socket, certificate: X509Certificate): string | null {
   if (rule === null) return null;
   const problem = rule(certificate);

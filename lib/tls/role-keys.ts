@@ -23,7 +23,7 @@ export interface RoleKey {
   readonly grant: string;
 }
 
-/** `serverKey` is a private key as PEM. */
+/** Derives the key of a role from `serverKey`, the server's private key as PEM. */
 export function roleKeyOf(serverKey: string, role: KeyedRole): RoleKey {
   const secret = Buffer.from(createPrivateKey(serverKey).export({ format: "jwk" }).d!, "base64url"); // set if private
   const scalar = Buffer.from(hkdfSync("sha256", secret, "", `ananta role key ${role}`, SCALAR_BYTES));

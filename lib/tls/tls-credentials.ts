@@ -15,7 +15,7 @@ import type { TlsOptions } from "./certificate-store.js";
 import { type Connected, HandshakeCredentials } from "./handshake-credentials.js";
 import { checkPeer } from "./peer-check.js";
 
-/** Time in ms after which TLS is tried again, although earlier connections in plain text are open. */
+/** Time in ms after a fallback to plain text at which new connections to that server try TLS again. */
 const PLAIN_MS = 10_000;
 
 export interface TlsCredentialsOptions extends TlsOptions {

@@ -29,7 +29,7 @@ const HANDSHAKE_MS = 10_000;
 /** Interval in ms in which the same problem of the same address is logged once. */
 const LOG_AGAIN_MS = 60_000;
 const LOGGED_MAX = 1_000;
-/** Time in ms that a newly refused connection stays open for pending answers, such as the one to its own removal. */
+/** Time in ms that a connection stays open after its key is revoked, so that pending answers still arrive. */
 const LAST_ANSWERS_MS = 1_000;
 
 export interface TlsListenerOptions extends TlsOptions {

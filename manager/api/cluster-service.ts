@@ -161,7 +161,7 @@ function changeMembers<Request extends PassedOn>(
   };
   if (leaving !== replica.config.nodeId || replica.raft().status().role !== "leader")
     return atLeader(parts, method, request, call, { action, idOf: () => id, work });
-  // A leader that has left the cluster cannot write to the log.
+  // The audit record comes first, because a leader that has left the cluster cannot write to the log.
   const told = leaving === id ? "told to leave" : `told to leave for ${id}`;
   return atLeader(parts, method, request, call, { action: told, idOf: () => leaving, recordsFirst: true, work });
 }

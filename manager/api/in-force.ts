@@ -1,7 +1,7 @@
 /**
- * Waits until every live MUX uses a configuration change: its second entry is applied (objects are active) and
- * muxSafeIndex has reached it. Any replica has both facts, so it works on all. Objects that MUXes do not use are
- * in force at once. Their deletion is in force when the second entry has removed them, and the name is free again.
+ * Waits until every live MUX uses a configuration change. A change takes two log entries: one stores the objects, and
+ * one activates or removes them. It is in force when muxSafeIndex reaches the second, which any replica can tell.
+ * Objects that MUXes do not use are in force at once, and their deletion as soon as they are removed.
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { sleep } from "../../lib/runtime/env.js";

@@ -39,7 +39,7 @@ export const unauthenticatedHandlers = (api: Api, guard: Guard): readonly Handle
 function handlerOf(row: Row, api: Api, guard: Guard): Handler {
   const { clock } = api.replica.env;
   const isStatus = row.method.path === operator.clusterStatus.path; // also served while catching up
-  /** Managers skip the removal check: they have checked their own callers, and a lagging replica must serve them. */
+  /** Checks that the caller's key is not removed. Managers are exempt: they have checked their own callers. */
   const confirming = (identity: Identity | null, deadlineMs: number): Promise<Api> | undefined =>
     identity === null || identity.role === "manager"
       ? undefined

@@ -59,7 +59,7 @@ export class Watches {
   #journal: JournalRecord[] = [];
   /** The journal has all changes after this index. */
   #after: LogIndex;
-  /** Number of records in the journal with `isOwn`. */
+  /** Number of journal records that are changes by operators (`isOwn`), not of the status alone. */
   #ownCount = 0;
   /** Last entry whose changes were recorded. The state may be one ahead while an entry is being applied. */
   #applied: LogIndex;
@@ -106,7 +106,7 @@ export class Watches {
     for (const watcher of [...this.#watchers]) watcher.end(gone(this.#after));
   }
 
-  /** `commands` are those of the entry. */
+  /** Records the changes of an applied log entry, and sends them to watchers. `commands` are those of the entry. */
   applied(batch: AppliedBatch, commands: readonly Pick<SubmittedCommand, "command">[]): void {
     if (batch.results.some((result) => result.ok && result.value.kind === "epoch-begun")) {
       this.restored(); // (W8)
@@ -151,7 +151,7 @@ export class Watches {
     for (const watcher of this.#unlisted) this.#list(watcher);
     if (batch.muxChanges.some((change) => (change.op === "upsert" ? change.item.kind === "mux" : isMuxKey(change.key))))
       this.#muxesChanged();
-    // Skipped for grants, because after a restore thousands of objects may wait to be settled.
+    // Entries with only SNAT grants skip this scan: after a restore, thousands of objects may be unsettled.
     if (changes.length > 0 || batch.results.some((result) => result.ok && result.value.kind === "none")) this.#settle();
   }
 

@@ -16,7 +16,7 @@ type Event = ananta.v1.WatchEvent.$Properties;
 export type WatchStream = MessageStream<Event, never>;
 
 export interface Change {
-  /** Index from which a watcher may resume after this event (W1); before (W3) is applied. */
+  /** Index from which a watcher may resume after this event (W1). Rule (W3) may lower it when the event is sent. */
   readonly index: LogIndex;
   readonly type: "added" | "modified" | "deleted";
   readonly ref: ObjectRef;
@@ -152,7 +152,7 @@ export class Watcher {
     this.#arrived.push({ change: { ...change, index: Math.min(change.index, settled) as LogIndex }, entry }); // (W3)
   }
 
-  /** (W3) Limits the index of an event. */
+  /** (W3) Caps the index of an event, so that it does not pass a change that some live MUX does not use yet. */
   #upTo(index: LogIndex): LogIndex {
     return Math.min(index, this.#options.settledIndex()) as LogIndex;
   }

@@ -45,8 +45,8 @@ export interface Edns {
 }
 
 /**
- * Returns the query. Otherwise the response code of an answer without question, or null for a message that gets no
- * answer: too short for a header, or itself a response.
+ * Parses a query. For a bad one it returns the response code to send without a question section, or null if the
+ * message gets no answer: it is too short for a header, or itself a response.
  */
 export function readQuery(bytes: Buffer): Query | number | null {
   if (bytes.length < HEADER_BYTES) return null;

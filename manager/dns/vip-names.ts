@@ -81,5 +81,5 @@ export class VipNames implements NameSource {
   }
 }
 
-/** A VIP loses its name with its deletion, some ms before the MUXes withdraw it. */
+/** True if the VIP has a DNS name. It loses the name when its deletion begins, before MUXes withdraw it. */
 const isNamed = ({ deleting }: AnyStoredObject): boolean => !deleting;

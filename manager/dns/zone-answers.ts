@@ -24,7 +24,7 @@ export interface Choice {
 interface NameAnswers {
   /** Answer that is encoded here. */
   readonly from: NameAnswer;
-  /** Value of `ZoneAnswers.#generation` when it was compared last. */
+  /** Value of `ZoneAnswers.#generation` when `from` was last compared with the source's answer. */
   checkedIn: number;
   readonly byType: ReadonlyMap<number, Choice>;
   readonly otherTypes: Choice;

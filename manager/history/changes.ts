@@ -28,7 +28,7 @@ export interface Change {
   readonly generation: number;
   /** Reason that the caller gave, or "". */
   readonly reason: string;
-  /** The first fields that have changed, and the number of the others. Absent: they are not known. */
+  /** The first few changed fields; `moreFields` counts the others. Absent: the fields are not known. */
   readonly fields?: RecordedField[];
   readonly moreFields?: number;
 }

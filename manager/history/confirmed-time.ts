@@ -1,6 +1,6 @@
 /**
- * A time of day that the log entries of at least the last hour confirm: the lowest of their wall clock times. So one
- * leader with a wrong clock cannot make replicas delete their history.
+ * Wall clock time by which old history is deleted: the lowest time in the log entries of the last hour or more. One
+ * leader whose clock is ahead therefore cannot make replicas delete their history.
  */
 const WINDOW_MS = 3_600_000;
 

@@ -27,7 +27,7 @@ type Stream = Pick<ServedStream<ananta.v1.ManagerToAgent.$Properties, unknown>, 
  */
 const REQUEST_DEADLINE_MS = 5_000;
 const REQUESTS_PER_MESSAGE_MAX = 4_096;
-/** A host has at most as many tenants as DIPs. */
+/** Maximum number of windows that one message asks for: one per tenant, of which a host has no more than DIPs. */
 const WINDOWS_PER_MESSAGE_MAX = 1_024;
 /** Name of the window for requests that name a DIP of another host, or none. */
 const NO_TENANT = "";

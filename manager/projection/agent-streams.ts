@@ -180,7 +180,7 @@ export class AgentStreams {
     return answer?.checks ?? null;
   }
 
-  /** After a network fault, older streams of a host stay open for some seconds, and nobody reads them. */
+  /** Returns the host's newest stream. After a network fault, older ones stay open for some seconds, unread. */
   #newestOf(host: HostId): AgentSession | undefined {
     return [...this.#sessions].findLast(({ hostId }) => hostId === host);
   }

@@ -40,7 +40,7 @@ export class DeclaredDips {
     this.#confirm = confirm;
   }
 
-  /** Throws INVALID_ARGUMENT. */
+  /** Checks a list of DIPs and queues it, replacing any list that still waits. Throws INVALID_ARGUMENT. */
   take(host: Declaration["host"], { revision, dips }: ananta.v1.DipList): void {
     const checked = checkDips(dips, LEVEL_OF.dipIdentity);
     if (new Set(checked.map(({ tenant, address }) => `${tenant}/${address}`)).size < checked.length)

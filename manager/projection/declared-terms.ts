@@ -16,7 +16,7 @@ const EPOCH_MAX = 2 ** 31;
 /** Maximum number of one host's declarations that are under way. The leader's queue holds 4,096 of all hosts. */
 const DECLARATIONS_AT_ONCE = 256;
 
-/** A host may have a member in every pool of the site. Throws INVALID_ARGUMENT for more terms. */
+/** Decodes a host's terms. Throws INVALID_ARGUMENT if there are more than a site can have pools. */
 export function poolTerms(terms: readonly ananta.v1.PoolTerm[], name: string): readonly PoolTerm[] {
   if (terms.length > POOLS_MAX)
     throw new AnantaError("INVALID_ARGUMENT", `${name}: ${terms.length} given; at most ${POOLS_MAX}`);

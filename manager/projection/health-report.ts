@@ -69,7 +69,7 @@ export class HealthReports implements KnownHealth {
     return pending.healthy ? null : pending;
   }
 
-  /** Throws INVALID_ARGUMENT. */
+  /** Submits what a host's report changes in the replicated state. Throws INVALID_ARGUMENT. */
   take(host: Reporter, report: ananta.v1.HealthReport): void {
     const nowMs = this.#replica.env.clock.nowMs();
     const command = healthCommand(this, host, report, nowMs >= this.#reasonsDueMs);

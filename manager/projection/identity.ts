@@ -34,7 +34,7 @@ export function checkIdentity(
   }
   const ownEpoch = replica.state.site?.clusterEpoch ?? replica.config.clusterEpoch;
   if (epoch > ownEpoch) {
-    // The state of a restored replica gets its epoch only with the first entry.
+    // Compare with the configured epoch: after a restore, the state has the old one until the first new entry.
     if (epoch > replica.config.clusterEpoch && isName(node)) replica.newerEpochAt(node);
     throw new AnantaError(
       "WRONG_CLUSTER",

@@ -24,7 +24,7 @@ export class LeaseGrants {
     this.#send = send;
   }
 
-  /** Throws INVALID_ARGUMENT. */
+  /** Grants leases for those of the host's terms that are current. Throws INVALID_ARGUMENT. */
   take(hostId: HostId, { id, terms }: ananta.v1.Leases): void {
     const wanted = poolTerms(terms, "leases.terms");
     if (this.#open === OPEN_MAX) return;

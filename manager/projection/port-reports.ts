@@ -34,7 +34,7 @@ export interface DipWithoutPorts {
   readonly forMs: number;
 }
 
-/** Destination for which a DIP has the most ports of a VIP in use. Empty: its ports serve any destination. */
+/** Destination for which a DIP uses the most ports of a VIP. `destination` "": the ports serve any destination. */
 export interface Busiest {
   readonly destination: string;
   readonly ports: number;

@@ -51,7 +51,7 @@ export function registration(
   };
 }
 
-/** Leaves out identities and names below `LEVEL_OF.dipIdentity`. Throws INVALID_ARGUMENT. */
+/** Checks a host's DIPs. Below `LEVEL_OF.dipIdentity` it drops their identities and names. Throws INVALID_ARGUMENT. */
 export function checkDips(dips: readonly ananta.v1.HostDip[], featureLevel: number): readonly DeclaredDip[] {
   checkCount(dips, DIPS_MAX, "dips");
   return dips.map((dip, position) => {

@@ -12,7 +12,7 @@ const TEXT_CHARACTERS_MAX = 128;
 
 export type KnownRoles = Pick<StateMachine, "activeMember" | "lastRun">;
 
-/** Throws INVALID_ARGUMENT. */
+/** Returns the commands for the report's new runs and finished handovers. Throws INVALID_ARGUMENT. */
 export function roleCommands(
   state: KnownRoles,
   host: { readonly hostId: HostId; readonly incarnation: number },

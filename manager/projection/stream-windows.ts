@@ -29,7 +29,7 @@ const CONTENDED_WINDOW_MAX = WINDOW_MAX / 2;
  * is also the maximum number of refusals in one review, which limits the rate at which a paused stream is read.
  */
 const HELD_MAX = 4 * WINDOW_MAX;
-/** (W2) Time in ms until a review. It must be below the 300 ms after which an agent sends copies. */
+/** (W2) Time in ms until held requests are refused. It must be below the 300 ms after which an agent repeats them. */
 const REVIEW_MS = 200;
 
 /** The stream whose requests are limited. */

@@ -9,8 +9,8 @@ import type { Clock } from "../../lib/runtime/env.js";
 import { QueueShares, type SharePolicy } from "../seda/queue-shares.js";
 
 /**
- * The wait is below the 200 ms from which the leader's stage refuses requests, and the 300 ms after which an agent
- * sends copies. `lengthMin` is twice a tenant's part of a batch.
+ * Policy for a tenant's limit of open requests. The target wait is below the 200 ms at which the leader refuses
+ * requests, and the 300 ms at which an agent repeats them. `lengthMin` is twice a tenant's part of a batch.
  */
 const OPEN_REQUESTS: SharePolicy = { waitTargetMs: 150, lengthMin: 256, retryAfterMaxMs: 30_000 };
 /** Minimum retry time in ms of a refused request. */

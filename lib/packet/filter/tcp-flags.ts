@@ -21,7 +21,7 @@ export function flagBits(text: string): number | null {
   return number > 255 ? null : number;
 }
 
-/** Null: the operator is not supported. */
+/** Returns a test that compares a packet's TCP flags, masked, with `value`; null: unsupported operator. */
 export function flagTest(mask: number, operator: string, value: number): PacketTest | null {
   const isTcp: PacketTest = ({ protocol }) => protocol === PROTOCOL_TCP;
   if (operator === "=" || operator === "==") return (packet) => isTcp(packet) && (packet.tcpFlags & mask) === value;

@@ -25,16 +25,16 @@ export interface CommandEnd {
 }
 
 export interface CommandRun {
-  /** Subject of messages, such as "command pg". */
+  /** Name of the command in error messages, such as "command pg". */
   readonly title: string;
-  /** May throw, which counts as a failure to start. */
+  /** Returns the command to run. If it throws, that counts as a failure to start. */
   readonly command: () => ChildCommand;
   readonly variables: Readonly<Record<string, string>>;
   /** Called once, in a later turn, unless the run is cancelled. */
   readonly ended: (end: CommandEnd) => void;
 }
 
-/** Both functions of the result kill the command. `expire` reports that as a timeout. */
+/** Starts a command. `cancel` and `expire` both kill it; `expire` also reports a timeout to `ended`. */
 export type RunCommand = (run: CommandRun) => { readonly cancel: () => void; readonly expire: () => void };
 
 /** `hideFiles` is called before each spawn, to mark this process's open files close-on-exec. */
@@ -80,7 +80,7 @@ export function commandRunner(hideFiles?: () => void): RunCommand {
   };
 }
 
-/** Node cannot drop ambient capabilities or set supplementary groups for a child, so `setpriv` of util-linux does. */
+/** Wraps the command in `setpriv`, because Node cannot drop a child's ambient capabilities or set its groups. */
 function commandLine({ argv, user }: ChildCommand, groups: Map<string, string>): readonly string[] {
   if (process.platform !== "linux" && user === undefined) return argv;
   const identity = user === undefined ? [] : [`--reuid=${user}`, `--regid=${groupOf(user, groups)}`, "--init-groups"];

@@ -137,7 +137,7 @@ class Room {
   #closeOne(): void {
     const [largest = []] = this.#bySize.at(-1) ?? [];
     let chosen: Accepted | null = null;
-    // If all connections have calls, evict the last one: the older ones carry the long-lived streams.
+    // Evict the least recently used connection without calls, or else the most recent: older ones carry long streams.
     for (chosen of largest) if (chosen.callCount === 0) break;
     if (chosen === null) return;
     this.leave(chosen);

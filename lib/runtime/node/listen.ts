@@ -8,7 +8,7 @@ import { connectionLimit } from "./connection-limit.js";
 export const REQUEST_MS = 5_000;
 /** Time in ms after which a connection without traffic is closed, as when the client reads no answers. */
 const SILENT_MS = 60_000;
-/** A client can pipeline thousands of requests in one segment. Requests beyond this number get 503. */
+/** Maximum number of requests per connection; further ones get 503. A client could pipeline thousands at once. */
 const REQUESTS_PER_CONNECTION = 100;
 
 /**
@@ -18,7 +18,7 @@ const REQUESTS_PER_CONNECTION = 100;
 export function listen(server: Server, { host, port }: HostPort): Promise<number> {
   server.prependListener("connection", (socket: Socket) => connectionLimit.admit(socket));
   return new Promise((resolve, reject) => {
-    // The listener stays: a later error is that of one connection that could not be accepted.
+    // This handler is never removed: a later error only means that one connection could not be accepted.
     server.on("error", (error) => reject(bindError(formatHostPort(host, port), error)));
     server.listen(port, host, () => {
       const address = server.address();

@@ -14,7 +14,7 @@ const REFUSALS_MAX = 256;
 
 /** Limits the messages of one call to what its caller may ask and read. */
 interface Limit {
-  /** Throws PERMISSION_DENIED. */
+  /** Returns the request, perhaps narrowed to what the caller may ask. Throws PERMISSION_DENIED. */
   request(request: unknown): unknown;
   answer(answer: unknown): unknown;
 }

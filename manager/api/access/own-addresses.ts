@@ -45,7 +45,7 @@ export function addressProblems(
       const had = stored !== null && isOfKind("BackendPool", stored) ? stored.spec.members : [];
       const carried = new Set(had.flatMap(({ dip, agentless }) => (agentless ? dip : [])));
       return object.spec.members.flatMap(({ dip, agentless }, member): RequestProblem[] => {
-        // The state machine lets tenant default name any address, which is meant for the operators of the site.
+        // Checked here, because the state machine allows any address in the tenant "default", for site operators.
         if (agentless && !carried.has(dip) && !isInNetworks(tenantSpecOf(ref.tenant, state), dip))
           return [
             {

@@ -13,7 +13,7 @@ import type { RequestProblem } from "../../../lib/documents/request-problems.js"
 
 type Facts = Pick<StateMachine, "globalEndpointNamed" | "globalEndpoints" | "object" | "objects">;
 
-/** `zones` are the site's own and, if there is one, the global zone. A stored object may keep its name. */
+/** Checks the objects' DNS names in `zones`: the site's zone, then the global one, if any. Stored names may stay. */
 export function nameProblems(objects: readonly ApplyObject[], zones: readonly Zone[], state: Facts): RequestProblem[] {
   const [own, global] = zones;
   if (own === undefined) return [];

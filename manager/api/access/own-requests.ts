@@ -31,7 +31,7 @@ export function checkOwnName({ identity, method }: Caller, name: string, does: s
   if (name !== identity.name) throw refused(identity, method, `${does} "${name}"`, `${identity.role}/${name}`);
 }
 
-/** An empty name means the default tenant. */
+/** Refuses a tenant `name` other than the caller's. An empty name means the tenant "default". */
 export function checkTenant({ identity, method }: Caller, name: string | null | undefined, does: string): void {
   const tenant = name || "default";
   if (tenant === identity.tenant) return;
@@ -44,11 +44,11 @@ export function checkKind({ identity, method }: Caller, kind: ObjectKind, name: 
   if (does !== undefined) throw refused(identity, method, does, "operator/<name>");
 }
 
-/** True for kinds that belong to the site. They are stored in tenant default, whose operators have no right to them. */
+/** True for site-wide kinds. They are stored in the tenant "default", whose operators have no right to them. */
 export const isOfSite = (kind: string | null | undefined): boolean =>
   isKind(kind) && behaviourOf(kind).isSiteWide === true;
 
-/** Refuses site-wide kinds to tenant default, in methods that cannot filter them to the objects it may use. */
+/** Refuses site-wide kinds to the tenant "default", in methods that cannot limit their answer to what it may use. */
 export function checkNotOfSite({ identity, method }: Caller, kind: string | null | undefined, does: string): void {
   if (identity.tenant === "default" && isOfSite(kind))
     throw refused(identity, method, `${does} kind ${kind ?? ""}`, "viewer/<name> or operator/<name>");

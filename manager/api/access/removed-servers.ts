@@ -109,7 +109,7 @@ export class RemovedServers implements CallerFilter {
     };
   }
 
-  /** Resolves with false if this replica has no leader, and has had time to find one. */
+  /** Waits for the newest state. Resolves with false if there is no majority, or after a delay with `mayBeBehind`. */
   async #readNewest(deadlineMs: number, mayBeBehind: boolean): Promise<boolean> {
     const replica = this.#replica;
     const { clock } = replica.env;

@@ -15,7 +15,7 @@ type Right = "all" | "own" | "dry run";
 /** Roles that may call a method. All others are refused. */
 type Rights<Some extends Right> = Readonly<Partial<Record<Role, Some>>>;
 
-/** Managers pass requests of operators on to each other. They were checked where they entered the cluster. */
+/** Rights to a method for operators. Managers have them too, to forward requests that they have already checked. */
 export const OPERATORS = { manager: "all", operator: "all" } as const;
 export const READERS = { ...OPERATORS, viewer: "all" } as const;
 export const READERS_AND_TENANTS = { ...READERS, tenant: "own" } as const;

@@ -25,12 +25,12 @@ type Resource = SharedResource<AnyStoredObject> & { readonly kind: ObjectKind };
 const RESOURCES = KINDS.flatMap((kind) => behaviourOf(kind).shared.map((shared): Resource => ({ ...shared, kind })));
 
 /**
- * Maximum number of sessions that tenants have used at one replica within `SESSION_IDLE_MS`. A session uses memory in
- * the replicated state, and after it expires one of the tombstones that protect the retries of all clients. At this
- * rate, a tombstone is kept for four hours.
+ * Maximum number of sessions that tenants may use at one replica within `SESSION_IDLE_MS`. A session takes memory in
+ * the replicated state. Once expired, it takes one of the limited tombstones that protect the retries of all clients.
+ * With this limit, a tombstone is kept for four hours.
  */
 export const TENANT_SESSIONS_MAX = 4_096;
-/** Share of a tenant when others have used all sessions: it can still change and delete its objects. */
+/** Number of sessions that a tenant gets even if others have used all, so that it can still change its objects. */
 const SESSIONS_MIN = 8;
 
 /** A request of a tenant that this replica has admitted and not yet answered. */

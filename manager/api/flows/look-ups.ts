@@ -5,14 +5,14 @@ import { AnantaError } from "../../../lib/core/errors.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { vipAt } from "./flow-decision.js";
 
-/** Throws INVALID_ARGUMENT. `where` names the field of the request. */
+/** Parses the IP address in the request's field `where`. Throws INVALID_ARGUMENT. */
 export function addressIn(text: string | null | undefined, where: string): IpAddress {
   const address = parseIpAddress(text ?? "");
   if (address === null) throw new AnantaError("INVALID_ARGUMENT", `${where}: "${text ?? ""}" is not an IP address`);
   return address;
 }
 
-/** Throws INVALID_ARGUMENT or NOT_FOUND. */
+/** Returns the DIP that the request names. Throws INVALID_ARGUMENT or NOT_FOUND. */
 export function knownDip(state: StateMachine, request: { readonly tenant: string; readonly dip: string }) {
   const [tenant, address] = [request.tenant || "default", addressIn(request.dip, "dip")];
   const dip = state.dipAt(tenant, address);
@@ -20,7 +20,7 @@ export function knownDip(state: StateMachine, request: { readonly tenant: string
   return dip;
 }
 
-/** Throws INVALID_ARGUMENT or NOT_FOUND. */
+/** Returns the Vip with the address `text`. Throws INVALID_ARGUMENT or NOT_FOUND. */
 export function knownVip(state: StateMachine, text: string) {
   const address = addressIn(text, "vip");
   const vip = vipAt(state, address);

@@ -36,7 +36,7 @@ export async function resetFlows(parts: Parts, request: Request, call: CallConte
   const vip = request.vip === "" ? null : knownVip(state, request.vip);
   const dip = request.dip === "" ? null : knownDip(state, request);
   const filter = { vipId: vip?.vipId ?? 0, dipId: dip?.dipId ?? 0, protocol: request.protocol };
-  // Subject in the history of changes. Without a DIP there is a VIP.
+  // Subject of the audit record. A request that names no DIP names a VIP.
   const subject =
     dip === null
       ? { kind: "Vip", tenant: vip!.ref.tenant, name: vip!.ref.name }

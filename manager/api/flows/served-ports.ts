@@ -17,7 +17,7 @@ export interface PoolPort {
   readonly member?: PoolMember;
 }
 
-/** Members of the rule's pool with their ports. A rule for several ports leads to the client's destination port. */
+/** Members of the rule's pool with their ports. Range, all-port and floating-IP rules keep `destinationPort`. */
 export function portsOfRule(rule: Rule, pool: PoolObject, destinationPort: number): readonly PoolPort[] {
   const keepsPort = rule.port === 0 || rule.floatingIp || isRange(rule);
   return pool.spec.members.map((member) => ({

@@ -40,7 +40,7 @@ export class Backend {
     this.#untilMs = untilMs;
   }
 
-  /** Adds an origin to a request that needs one. Rejects with CANCELLED if the client has already disconnected. */
+  /** Calls a unary method, adding an origin if needed. Rejects with CANCELLED if the client has disconnected. */
   async call<Request, Response>(method: Method<Request, Response>, request: NoInfer<Request>): Promise<Response> {
     const { env, handlers } = this.#methods;
     const { peer, identity, signal } = this.#call;
@@ -51,7 +51,7 @@ export class Backend {
     return (await answerUnary(handler, this.#received(handler, request), context, env.log)) as Response;
   }
 
-  /** Answers with the messages of a stream. `refusal` converts an error before the first one. */
+  /** Answers with the messages of a stream. `refusal` converts an error that comes before the first message. */
   stream<Request>(
     method: Method<Request, unknown>,
     request: NoInfer<Request>,
@@ -72,7 +72,7 @@ export class Backend {
   }
 }
 
-/** Status 200 is sent with the first message. An error after it is the last line: {"error": ...}. */
+/** Sends messages as lines of JSON. Status 200 goes with the first; a later error is the last line, {"error": ...}. */
 class LineStream implements MessageStream<unknown, never> {
   readonly peer: string;
   readonly identity: HttpCall["identity"];

@@ -38,7 +38,7 @@ const plain = (type: "string" | "boolean" | "number", expected: string, absent: 
   write: (value) => value ?? absent,
 });
 
-/** Digits in a string are accepted, as tools for proto3 write them. */
+/** JSON form of an integer type. It also accepts digits in a string, as tools for proto3 write them. */
 const integer = (minimum: number, maximum: number): Scalar => ({
   schema: { type: "integer", format: maximum < 2 ** 31 ? "int32" : "int64", minimum, maximum },
   expected: `a whole number from ${minimum} to ${maximum}`,

@@ -49,14 +49,14 @@ export function methodRoutes(row: Row): readonly Route[] {
   return [get, post];
 }
 
-/** A method is read-only if viewers may call it, unless every role may: those are authorized by a signature. */
+/** True if viewers may call the method. Methods open to all roles do not count: they write, given a signature. */
 const onlyReads = ({ rights }: Row): boolean => rights.viewer === "all" && ROLES.some((role) => !(role in rights));
 
 const lowerFirst = (word: string): string => word.charAt(0).toLowerCase() + word.slice(1);
 
 const fitsQuery = ({ type, label }: FieldShape): boolean => SCALARS.has(type) && label !== "map";
 
-/** Scalars of an inner message have names such as "flow.destination". Deeper fields need POST. */
+/** Query parameters for a field. Inner scalars have names such as "flow.destination"; deeper ones need POST. */
 function parametersFor(field: FieldShape): readonly FieldShape[] {
   if (fitsQuery(field)) return [field];
   if (field.label !== "optional" || field.type === OBJECT || field.type === "Origin") return [];

@@ -51,7 +51,7 @@ async function page(request: ananta.v1.ListRequest.$Properties, target: string, 
   return jsonAnswer(200, { apiVersion: API_VERSION, kind: "List", metadata, items }, headers);
 }
 
-/** Ignores the generation in the body, so that an object that was read can be created under another name. */
+/** Creates an object. Ignores the body's generation, so that an object that was read can be copied to a new name. */
 export function create(resource: Resource, request: RouteRequest, backend: Backend): Promise<HttpAnswer> {
   const object = objectAt(resource, request.body);
   return write({ ...object, metadata: { ...object.metadata, generation: 0 } }, null, resource, request, backend);
@@ -113,7 +113,7 @@ async function onStored(
   }
 }
 
-/** Writes only if `stored` is still current. Null: only creates. Undefined: checks only the body's own generation. */
+/** Writes if `stored` is still current. `stored` null: only creates; undefined: checks only the body's generation. */
 async function write(
   object: WireObject,
   stored: WireObject | null | undefined,
@@ -174,7 +174,7 @@ function merged(target: unknown, changes: unknown): unknown {
   return Object.fromEntries(fields);
 }
 
-/** 0: there is no object, or it names no generation. */
+/** Generation of the object; 0: there is no object, or it names none. */
 const generationOf = (object: WireObject | null | undefined): number => object?.metadata?.generation ?? 0;
 
 const pathOf = ({ kind, tenant, name }: Required<Resource>): string =>

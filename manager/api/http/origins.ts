@@ -1,8 +1,8 @@
 /**
  * Generates origins (request ids) for callers that send none. Each tenant has one session, counted in its share.
  *
- * Many requests never reach the log, so it is unknown whether the cluster has a session, and since when. So a session
- * is replaced while any of its sequence numbers can still create it, and before it can expire (state/sessions.ts).
+ * Many requests never reach the log, so any request may be the one that creates its session. Only sequence numbers up
+ * to `SESSION_WINDOW` can do that, so a session is replaced there, and also before it can expire (state/sessions.ts).
  */
 import { hex } from "../../../lib/core/hex.js";
 import type { Env } from "../../../lib/runtime/env.js";

@@ -14,7 +14,7 @@ type Headers = Pick<HttpCall, "header">;
 interface Target {
   /** Host and port of a target in absolute form. It replaces the header Host (RFC 9112 §3.2.2). */
   readonly authority: string | undefined;
-  /** Escapes of unreserved characters are decoded, because they mean the same (RFC 9110 §4.2.3). */
+  /** Path with the escapes of unreserved characters decoded, because both forms mean the same (RFC 9110 §4.2.3). */
   readonly path: string;
   readonly query: string;
 }

@@ -50,7 +50,7 @@ interface PendingRequest {
   isAtLeader: boolean;
   /** An earlier attempt ended without an answer and may have been executed. */
   isUncertain: boolean;
-  /** Null once there is a result. */
+  /** Passes the result to the caller. Null once that is done. */
   resolve: ((result: CommandResult) => void) | null;
 }
 

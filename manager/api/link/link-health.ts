@@ -22,7 +22,7 @@ export class LinkHealth {
     this.#awaited ||= this.#sentCount;
   }
 
-  /** Records a heartbeat. `received`: number of messages that the leader has received; always 0 from release 0.4.0. */
+  /** Records a heartbeat. `received`: number of messages that the leader got; a leader of release 0.4.0 sends 0. */
   beat(received: number, nowMs: number): void {
     if (received > 0 && received < this.#awaited) return;
     this.#workedAtMs = nowMs;

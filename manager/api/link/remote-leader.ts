@@ -202,7 +202,7 @@ export class RemoteLeader implements Leader {
     this.#send({ hello: { identity: ownIdentity(this.#options.replica), term: leader.term } });
   }
 
-  /** Silence is checked again in the next event-loop iteration: if this process stalled, messages wait to be read. */
+  /** Drops the stream after `limitMs` of silence. Polls for I/O first: after a stall, messages may wait unread. */
   #listenForSilence(stream: MessageStream<Up, Down>, limitMs: number): void {
     const { clock } = this.#options.replica.env;
     const silentMs = (): number => clock.nowMs() - this.#heardAtMs;

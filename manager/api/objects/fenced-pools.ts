@@ -1,4 +1,4 @@
-/** A fenced pool stops without a majority. With fewer than three voters, the loss of any one would stop it. */
+/** Refuses fenced pools with fewer than three voters: such a pool needs a majority, so one loss would stop it. */
 import { problemsError } from "../../../lib/documents/request-problems.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import type { ReplicaView } from "../../replica-view.js";

@@ -46,7 +46,7 @@ export function withLaterFields(
     const given = documentFromWire(messages[at] ?? {})["spec"] as Mapping; // the message was validated before
     const withFields = (fields: readonly LeftOut[]): ObjectSpec =>
       readSpec(ref.kind, fields.reduce(withField, { ...object.spec }), FEATURE_LEVEL_MAX);
-    // Keep the omitted fields that need a level above the client's: all of them, if the object needs one anyway.
+    // Keep each omitted field with which the object needs a higher feature level than the client's.
     const later = leftOut({ ...stored.spec }, { ...object.spec }, given).filter(
       (field) => levelProblems([{ ...wanted, object: withFields([field]) }], level).length > 0,
     );

@@ -13,7 +13,7 @@ const VIPS_NAMED_MAX = 10;
 const problemOf = (vip: VipObject, state: StateMachine): string | null =>
   whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? null;
 
-/** Fills these fields of `ClusterStatusResponse`, with one step for each VIP that has a placement. */
+/** Fills `networkProblems` and `soleMuxes` of the cluster status. Yields after each VIP that has a placement. */
 export function* findNetworkProblems(
   state: StateMachine,
   tenant: string | null,

@@ -116,7 +116,7 @@ export const CARRIER_NEEDS =
 
 const viaText = (hosts: readonly string[]): string => (hosts.length === 0 ? "" : `via ${hosts.join(",")}`);
 
-/** `host` in the status of a former member. */
+/** Text for the field `host` in a former member's status: its host, or else its carriers. */
 export function placeText({ dipId, tenant, address }: PlacedDip, state: StateMachine): string {
   const hostId = state.dipAt(tenant, address)?.hostId ?? null;
   return hostId === null ? viaText(state.hostsOfDip(dipId).map(({ name }) => name)) : (state.host(hostId)?.name ?? "");
@@ -169,7 +169,7 @@ const noRouteText = (prefix: string): string =>
     ? "its host has lost its default route, or the link of it"
     : `its host has no route to clients in ${prefix}, or no link there`;
 
-/** `drain` is null without a timeout, or before the drain has begun. */
+/** Health of a draining member. `drain` is null if there is no drain timeout, or the drain has not begun. */
 function draining(why: string, drain: Drain | null, nowMs: number): Health {
   if (drain === null) return { health: "draining", reason: `${why}; its flows end by themselves` };
   if (drain.isOver) return { health: "drained", reason: `${why}; its flows have ended` };

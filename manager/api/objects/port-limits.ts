@@ -17,7 +17,7 @@ const WARNINGS_MAX = 5;
 
 export const leavesOutMaxPorts = ({ vip }: WireObject): boolean => Boolean(vip?.outbound) && !vip?.outbound?.maxPorts;
 
-/** `objects` were made from `messages`. `clientLevel`: the feature level whose fields the client knows. */
+/** Fills in `maxPorts` of `objects`, which were made from `messages`. `clientLevel`: the client's feature level. */
 export function withPortLimits(
   objects: readonly ApplyObject[],
   messages: readonly WireObject[],

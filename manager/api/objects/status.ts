@@ -26,7 +26,7 @@ type Condition = ananta.v1.Condition.$Properties;
 /** Status of a kind besides its phase. `conditions` come after "Ready". */
 type OwnStatus = Omit<ananta.v1.ObjectStatus.$Properties, "phase" | "updatedIndex">;
 
-/** A kind without a row has only its phase and the condition "Ready". */
+/** Computes the kind-specific status. A kind that is not listed has only its phase and the condition "Ready". */
 const OWN_STATUS: { readonly [Kind in ObjectKind]?: (object: Stored<Kind>, state: StateMachine) => OwnStatus } = {
   Vip: (vip, state) => {
     const unrouted = unroutedHosts(vip, state);

@@ -101,7 +101,7 @@ export const separateKeys: EnrolmentHandlers["separateKeys"] = async (parts, { p
   return { waitFor: waitFor() };
 };
 
-/** Throws NOT_LEADER on a follower once another server had a restart turn: only the leader knows if its agent runs. */
+/** Throws NOT_LEADER on a follower once another server was allowed to restart: only the leader sees it return. */
 function requireLeaderAfterTurns(replica: ReplicaView, asker: string): void {
   const { role, leader } = replica.raft().status();
   const isLater = replica.state.servers
@@ -111,7 +111,7 @@ function requireLeaderAfterTurns(replica: ReplicaView, asker: string): void {
     throw new AnantaError("NOT_LEADER", "this replica does not lead", { leaderHint: leader ?? undefined });
 }
 
-/** Returns a server whose agent did not return after its restart turn. Further restarts could fail in the same way. */
+/** Returns a server that was allowed to restart and whose agent is not back. Further restarts could fail likewise. */
 const harmedByTurn = (replica: ReplicaView): Server | undefined =>
   replica.state.servers.members().find(({ name, turnAtMs }) => turnAtMs !== undefined && replica.lacksAgent(name));
 
@@ -166,7 +166,7 @@ function checkClock(aheadMs: number, { clockToleranceMs }: SiteCa): void {
   throw new AnantaError("FAILED_PRECONDITION", message);
 }
 
-/** (E5) */
+/** (E5) Throws FAILED_PRECONDITION if the replicated state is older than this Manager's CA. */
 async function requirePresentState(parts: Parts): Promise<void> {
   if (!(await caStatus(parts)).isAheadOfState) return;
   const message = "the site's state is older than its CA; check ananta server list, and then run: ananta ca rotate";
@@ -189,7 +189,7 @@ async function enrolmentOf(parts: Parts, server: Server): Promise<Enrolment> {
   };
 }
 
-/** (E6) */
+/** (E6) Issues the certificate of one role of a server, for that role's own key. */
 async function roleEnrolmentOf(
   parts: Parts,
   { name, roles }: Server,

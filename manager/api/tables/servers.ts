@@ -22,10 +22,10 @@ export const SERVER_ROWS = rowsOf(ananta.v1.ServerService, {
   checkRevokeCredential: { does: "revoke credentials", rights: OPERATORS, handle: credentials.checkRevokeCredential },
 });
 
-/** The handlers check the key of a server, so the certificate of the connection does not matter. */
+/** Rights of all roles, for methods whose handlers check a server's key instead of the connection's certificate. */
 const ANYBODY = { ...READERS, tenant: "all", host: "all", mux: "all" } as const;
 
-/** These are also served to callers without a certificate. */
+/** Enrolment methods. They are also served to callers without a certificate. */
 export const ENROLMENT_ROWS = rowsOf(ananta.v1.EnrolmentService, {
   join: { does: "join with a token", rights: ANYBODY, handle: enrolment.join },
   renew: { does: "renew certificates with a server's key", rights: ANYBODY, handle: enrolment.renew },

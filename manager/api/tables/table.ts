@@ -23,8 +23,8 @@ export interface Api extends Parts, ClusterStatusOptions {
 
 export interface Unary<Request, Response> {
   /**
-   * Calls `answer` when the state is new enough (`read-state.ts`). Each call of it checks `own` on the state of that
-   * moment. Default: the handler is called at once.
+   * Delays `answer`, which runs the `own` check and the handler, until the state is new enough (`read-state.ts`). It
+   * may call `answer` again on a newer state. Default: the handler is called at once.
    */
   readonly read?: (
     replica: ReplicaView,

@@ -65,7 +65,7 @@ async function answersOf(parts: Asking, hosts: readonly Host[], query: Query): P
   return new Map((await Promise.all(asked)).flatMap((answers) => [...answers]));
 }
 
-/** A host that moves its stream to another replica during the window, as after an election, is asked again there. */
+/** Reads the hosts' traffic. A host that moves to another replica meanwhile, as after an election, is asked again. */
 export async function askHosts(parts: Asking, hosts: readonly Host[], query: Query): Promise<HostReadings> {
   const wasHere = parts.agentStreams.connectedHosts();
   const answers = await answersOf(parts, hosts, query);
@@ -100,8 +100,8 @@ export async function askTraffic(
 }
 
 /**
- * Makes the answers fit into one message, because a longer one would lose them all. Members come first, and a host
- * whose members have no room is `overloaded`. The rest is shared by the busiest clients of each host.
+ * Makes the answers fit into one message, because a longer one would lose them all. Member counters come first; a
+ * host whose members do not fit is marked `overloaded`. The remaining bytes go to each host's busiest clients.
  */
 export function fitted(answers: readonly Answer[]): ananta.v1.TrafficAnswer.$Properties[] {
   let room = ITEMS_BYTES_MAX;

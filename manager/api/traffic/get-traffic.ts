@@ -27,7 +27,7 @@ type Response = ananta.v1.GetTrafficResponse.$Properties;
 type WireRow = ananta.v1.TrafficRow.$Properties;
 
 const LIMIT_DEFAULT = 100;
-/** Three lists of this length fit into a message. */
+/** Maximum length of a list in the answer. Three such lists fit into a message. */
 const LIMIT_MAX = 5_000;
 /** Maximum numbers of concurrent traffic queries: in total, and for one tenant. */
 const READS_MAX = 32;

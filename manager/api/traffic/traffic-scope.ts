@@ -58,7 +58,7 @@ export interface TrafficScope {
   readonly services: ReadonlyMap<number, Service>;
   /** Hosts that may have flows of these services. Former members keep theirs, so all hosts of the tenant count. */
   readonly hosts: readonly Host[];
-  /** Filters for the hosts; empty: all. */
+  /** Ids of the VIPs and DIPs that hosts are asked about; empty: all. */
   readonly vipIds: readonly number[];
   readonly dipIds: readonly number[];
 }

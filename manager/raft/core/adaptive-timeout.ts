@@ -24,9 +24,9 @@
  */
 import type { CoreConfig } from "./types.js";
 
-/** Measurements of one replica, in active ticks. */
+/** Measured delays of one replica, in active ticks: those that were not missed in a stall of the process. */
 export interface Slowness {
-  /** Longest recent silence of a live leader, or for a leader of its quorum. */
+  /** Longest recent silence of the live leader. On the leader itself: longest silence of its quorum. */
   longestSilenceTicks: number;
   backoffTicks: number;
   /** Sum of this process's recent waits for the processor. It decays. */

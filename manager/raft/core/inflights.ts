@@ -53,7 +53,7 @@ export class Inflights {
     while (this.#count > 0 && this.#index[this.#start]! <= matchIndex) this.freeFirst(); // start < capacity
   }
 
-  /** Removes the oldest append without an acknowledgement, which may have been lost, so that one more can be sent. */
+  /** Removes the oldest append, even if its acknowledgement is missing (perhaps lost), so that one more can be sent. */
   freeFirst(): void {
     if (this.#count === 0) return;
     this.#bytes -= this.#size[this.#start]!; // start < capacity

@@ -104,7 +104,7 @@ async function openLevel(folder: string, createIfMissing: boolean): Promise<Stor
   return level;
 }
 
-/** LevelDB treats a failed directory read as the end of the listing, so its info log must name the newest log. */
+/** Returns why the replay failed, or null. A missed newest log counts: LevelDB ignores errors of directory reads. */
 function failureOf({ logs: replayed, failure }: Replay, logs: readonly string[]): string | null {
   const newest = logs.at(-1)!; // the caller found a non-empty log
   return failure ?? (replayed.includes(numberOf(newest)) ? null : `LevelDB does not report that it has read ${newest}`);

@@ -25,7 +25,7 @@ export class StoreCopy {
     this.#suffix = suffix;
   }
 
-  /** `names` is the content of the store's folder. */
+  /** Copies the store in `folder`. `names` are the names of the files in that folder. */
   static async make(folder: string, names: readonly string[]): Promise<StoreCopy> {
     const time = new Date().toISOString().replaceAll(/[-:]/g, "");
     const copy = new StoreCopy(folder, `${time}-${randomBytes(2).toString("hex")}`);
@@ -74,7 +74,7 @@ export class StoreCopy {
   }
 }
 
-/** Some file systems have no hard links, and Linux refuses one to a file of another user. */
+/** Hard-links a file, or copies it where links fail: on some file systems, and for a file of another user. */
 async function linkOrCopy(from: string, to: string): Promise<void> {
   try {
     await link(from, to);
