@@ -5,7 +5,7 @@ import { restoreHistories } from "./history/history-backup.js";
 import { restoreDataFolder, type RestoreOptions, type SnapshotFile } from "./raft/index.js";
 import { levelOfSnapshotFormat } from "./state/snapshot/snapshot-lines.js";
 
-/** Rejects as `restoreDataFolder` does. */
+/** Creates the replica's data folder from the snapshot file. Rejects as `restoreDataFolder` does. */
 export async function restoreFromFile(options: Omit<RestoreOptions, "leastIndex" | "prepare">): Promise<void> {
   const { disk, folder, owner, file } = options;
   await restoreDataFolder({

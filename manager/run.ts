@@ -25,7 +25,7 @@ import { configOf, managerSettings } from "./settings.js";
 const readBeside = (path: string) =>
   orNull(() => JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")) as { version: string; commit: string });
 
-/** Version of the package. Sources and build are at different depths. */
+/** Version from package.json, which is one folder up from the sources and two up from the build. */
 const version = (): string => (readBeside("../package.json") ?? readBeside("../../package.json"))?.version ?? "unknown";
 
 /** Commit that scripts/setup.mjs wrote beside the build; empty when running from the sources. */

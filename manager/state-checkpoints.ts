@@ -43,8 +43,8 @@ export class StateCheckpoints {
   }
 
   /**
-   * Call it directly after an entry was applied. There is no new checkpoint before the comparison, which needs the same
-   * index on all replicas.
+   * Takes a checkpoint if one is due. Call it directly after an entry was applied. None is taken while the previous one
+   * awaits its comparison, which needs the same index on all replicas.
    */
   applied(index: LogIndex): void {
     if (index % CHECKPOINT_ENTRIES === 0 && this.#timer === null) void this.#take(index);

@@ -81,7 +81,7 @@ export class Fitness {
   #nextMessageMs = -Infinity;
   #complainedAtMs = -Infinity;
   #yieldedAtMs = -Infinity;
-  /** The leader's last request for a trial, until this replica has passed one. */
+  /** The leader's last request for a trial; null: there was none, or this replica has passed a trial since. */
   #asked: { readonly term: number; readonly atMs: number; readonly bytes: number } | null = null;
   /** (F3) Length in ms of each peer's stall when its connections were last replaced. */
   readonly #redialedAtMs = new Map<NodeId, number>();

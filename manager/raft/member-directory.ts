@@ -71,7 +71,10 @@ export class MemberDirectory {
     this.updateTransport(core);
   }
 
-  /** Drops a hello's address when the log has a newer one. Not the leader's: its hello always precedes its entries. */
+  /**
+   * Drops an address from a peer's hello when the log changes that peer's address. The leader's is kept: its hello
+   * always precedes its entries.
+   */
   #forgetOvertaken({ membership, leader }: RaftCore["state"]): void {
     for (const { id, address } of membership.members)
       if (id !== leader && (this.#logged.get(id) ?? address) !== address && this.#heard.delete(id))
@@ -100,7 +103,7 @@ export class MemberDirectory {
     for (const id of [...this.#addresses.keys()]) if (!wanted.has(id)) this.#addresses.delete(id);
   }
 
-  /** Like `updateTransport`, but only if the current membership has been committed since. */
+  /** Calls `updateTransport` if the current membership is committed and the transport does not know that yet. */
   settle(core: RaftCore): void {
     const { memberships, log } = core.state;
     if (memberships.inForceIndex === this.#settledIndex || memberships.inForceIndex > log.commitIndex) return;

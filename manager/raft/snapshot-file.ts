@@ -190,7 +190,7 @@ async function readHeader(file: DiskFile, path: string, magic: Uint8Array): Prom
   return { facts: decodeHeader(path, fields), hasHistory, bodyOffset: jsonOffset + jsonLength + CRC_BYTES };
 }
 
-/** The checksum was correct, so only the format remains to be checked. */
+/** Decodes the JSON header, whose checksum is already verified. Throws for an unknown format. */
 function decodeHeader(path: string, facts: Record<string, unknown>): SnapshotFileFacts {
   if (facts["format"] !== FORMAT && facts["format"] !== FORMAT_WITH_HISTORY)
     throw new AnantaError(

@@ -30,7 +30,7 @@ interface Receiving {
   next: number;
   /** Chunks in order, behind the one being written. */
   waiting: SnapshotChunk[];
-  /** Number of the next chunk in order. */
+  /** Number of the chunk that must arrive next. */
   expected: number;
   rewindAsked: boolean;
   working: boolean;

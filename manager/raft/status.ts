@@ -9,7 +9,7 @@ import type { RaftMember, RaftNodeConfig, RaftStatus } from "./raft-node.js";
 
 type NodeFacts = Pick<RaftStatus, "snapshotMs" | "restoreMs" | "droppedMessages" | "cannotLead" | "proposals">;
 
-/** `removalReportedBy` is the replica that reported this one as removed, or null. */
+/** Builds the status. `own.removalReportedBy` is the replica that reported this one as removed, or null. */
 export function statusOf(
   s: Readonly<State>,
   tickMs: number,
@@ -59,7 +59,7 @@ function reasonNotToVote(s: Readonly<State>, removalReportedBy: NodeId | null): 
   return s.voting.kind === "full" ? s.doubt : s.voting.reason;
 }
 
-/** Cached, because a membership seldom changes and the status is read with every heartbeat. */
+/** Cache of the status's member list: a membership seldom changes, and the status is read with every heartbeat. */
 const shown = new WeakMap<Membership, readonly RaftMember[]>();
 
 function shownMembers(membership: Membership): readonly RaftMember[] {

@@ -64,7 +64,7 @@ export async function checkEndpoint(
   }
 }
 
-/** Rejects if the promise takes longer. */
+/** Returns the result of a DNS look-up, or rejects with UNAVAILABLE after `timeoutMs`. */
 function inTime<Value>({ clock }: Pick<Env, "clock">, promise: Promise<Value>, timeoutMs: number): Promise<Value> {
   return new Promise((resolve, reject) => {
     const timer = clock.setTimer(timeoutMs, () => reject(new AnantaError("UNAVAILABLE", "timed out: no DNS answer")));

@@ -2,7 +2,7 @@
 import type { Metric } from "../../lib/runtime/metrics.js";
 import type { Manager } from "../manager.js";
 
-/** `answered`: number of answers of the health pages by HTTP status. */
+/** Returns the metrics. `answered`: number of answers of the health pages by HTTP status. */
 export function regionMetrics(
   { regionChecks, state }: Pick<Manager, "regionChecks" | "state">,
   answered: ReadonlyMap<number, number>,

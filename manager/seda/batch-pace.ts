@@ -9,7 +9,7 @@
  * needs its own time.
  */
 const TARGET_MS = 25;
-/** Minimum size. A batch has a fixed cost, and with smaller ones the log would mostly pay for that. */
+/** Lowest limit of events per batch. With smaller batches the fixed cost of a log entry would dominate. */
 const SIZE_MIN = 128;
 /** Fraction by which the limit grows after a full batch that completed in time. */
 const GROWTH = 1 / 8;

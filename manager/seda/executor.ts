@@ -6,7 +6,7 @@
 import PQueue from "p-queue";
 import { DrainQueue } from "./drain-queue.js";
 
-/** Tasks in one JavaScript thread interleave only where they await, so more workers would not be faster. */
+/** Number of workers. Tasks in one JavaScript thread interleave only where they await, so more would not help. */
 const WORKERS = 2;
 
 export class Executor {

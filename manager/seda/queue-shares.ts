@@ -105,7 +105,7 @@ export class QueueShares {
     this.#accounts.delete(key);
   }
 
-  /** Adds an account, and removes those whose backlog is over: their keys may never be served again. */
+  /** Creates the key's account. Also removes those of keys without a backlog, which may never be served again. */
   #open(key: string, nowMs: number): Account {
     for (const [other, { backlogSinceMs, nextRetryMs }] of this.#accounts)
       if (backlogSinceMs === null && nextRetryMs <= nowMs) this.#accounts.delete(other);

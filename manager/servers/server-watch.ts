@@ -151,7 +151,7 @@ export class ServerWatch {
     return { kind: "add-learner", member: { id: nodeId(joined.nodeId), address, service } };
   }
 
-  /** Returns null if the voters stay as they are. */
+  /** Returns the voters that the cluster should have; null: leave them as they are. */
   #voters(servers: readonly Server[], status: RaftStatus, leadingMs: number): RaftStatus["voters"] | null {
     const leaving = leavingNodes(servers);
     if (status.voters.some((id) => leaving.has(id)))
@@ -165,7 +165,7 @@ export class ServerWatch {
     });
   }
 
-  /** A step that fails is derived again by a later check. */
+  /** Stays busy until the step has ended. If it fails, a later check finds it still needed and repeats it. */
   #attempt(step: string, work: Promise<void>): void {
     this.#isBusy = true;
     void work

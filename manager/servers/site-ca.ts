@@ -33,6 +33,6 @@ export interface SiteCa {
   makeSuccessor(
     publicKeys: readonly string[],
   ): Promise<Pick<Rotation, "generation" | "certificate" | "sealedKeys"> & { pin: string; proof: KeyProof }>;
-  /** Switches this Manager to the CA whose encrypted key is `sealed`, unless it has a newer one. It trusts no other. */
+  /** Makes this Manager use and trust only the CA whose encrypted key is `sealed`, unless it has a newer CA. */
   switchTo(sealed: string): Promise<void>;
 }

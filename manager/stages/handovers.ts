@@ -30,11 +30,11 @@ import type { StateMachine } from "../state/state-machine.js";
 const ANSWER_MS = 500;
 /** (A5) Time in ms for a busy host to acknowledge the change, and again to report the end of its command. */
 const BUSY_HOST_MS = 5_000;
-/** Time in ms after the end of a lease after which (A3) applies. An agent needs some of it to find a replica. */
+/** (A3) Extra time in ms after a lease has ended before the pool fails over. An agent may need to find a replica. */
 const UNHEARD_MS = 1_000;
 /** (A4) Timeout in ms for a host that may have to reconnect. At worst it tries one replica every 3 s. */
 const RETURN_MS = 12_000;
-/** A longer time in ms between two calls of `consider` means that this process has stalled and received nothing. */
+/** Gap in ms between two calls of `consider` above which this process counts as having stalled. */
 const STALL_MS = 400;
 
 export interface HandoversOptions {
@@ -56,7 +56,7 @@ interface Wait {
 
 export class Handovers {
   readonly #options: HandoversOptions;
-  /** Waits for handovers, by pool and first entry, and for requests of leases, by pool and epoch. */
+  /** Current waits: for a handover (key: pool and log index), or for a lease request (key: pool and epoch). */
   #waits = new Map<string, Wait>();
   readonly #heardAtMs = new Map<HostId, number>();
   /** Hosts of active members in fenced pools that have sent a message since their member became active. */
@@ -67,7 +67,7 @@ export class Handovers {
   #ca = { generation: 0, sinceMs: -Infinity };
   #consideredAtMs = 0;
   #resumedAtMs = 0;
-  /** True while `consider` has work to do after the acknowledgement of a host. */
+  /** True while a handover is pending. The caller must then call `consider` whenever a host acknowledges an index. */
   isWaiting = false;
   /** Fenced pools whose active member has no lease. */
   withoutLease: ObjectRef[] = [];
@@ -76,7 +76,7 @@ export class Handovers {
     this.#options = options;
   }
 
-  /** True while a pool is fenced or changes its member. The leader must then not pause. */
+  /** True while a pool is fenced or in a handover. The leader must then make no idle pauses (raft/core/pause.ts). */
   get isWatching(): boolean {
     return this.#waits.size > 0;
   }

@@ -33,11 +33,11 @@ import { type Complaint, UnreachedHosts } from "./unreached-hosts.js";
 export interface HostReport {
   readonly hostId: HostId;
   readonly verdict: "good" | "silent" | "lossy";
-  /** Processes of the host's agent that have answered the MUX, newest first. Each is the beginning of a boot id. */
+  /** Prefixes of the boot ids of the host's agent processes that have answered the MUX, newest first. */
   readonly marks: readonly string[];
   /** Bit mask of the tunnel formats that the MUX has tried. Default: IP-in-IP. */
   readonly formats?: number;
-  /** State of the agent of a good host. Default: it works. */
+  /** State of the host's agent if the verdict is "good". Default: it works. */
   readonly agent?: AgentState;
 }
 
@@ -56,7 +56,7 @@ export interface HostPatience {
   readonly unreachedMs: number;
 }
 
-/** Default timeouts. An agent whose event loop stalls for longer serves no backend. */
+/** Default timeouts after which a host that fails the MUXes' probes is declared silent. */
 export const HOST_PATIENCE: HostPatience = { answerMs: 250, unreachedMs: 700 };
 /**
  * Timeouts in the built-in network. Its processes share the cores of one machine, where an agent that works may get no
@@ -79,7 +79,7 @@ const STALL_MS = 400;
 
 const HOST_SILENT = "host does not answer";
 
-/** Returns the message for a silent host, also shown for its health-checked members. Null: the time is unknown. */
+/** Returns the message for a silent host and its health-checked members. `sinceWallMs` null: the time is unknown. */
 export function silentText(sinceWallMs: number | null): string {
   if (sinceWallMs === null) return HOST_SILENT;
   const seconds = Math.floor(sinceWallMs / 1_000);

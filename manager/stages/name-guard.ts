@@ -99,7 +99,7 @@ export class NameGuard {
     return host.dips.length > 0 && muxPool.leadingMs() < REPORT_MS ? "unknown" : "gone";
   }
 
-  /** Returns the time in ms since this process first claimed the name. */
+  /** Returns the time in ms since the process `bootId` first claimed the name of `holder`. */
   #claimedMs(holder: Host | Mux, bootId: string): number {
     const nowMs = this.#options.clock.nowMs();
     const claim = this.#claims.get(holder);

@@ -5,7 +5,7 @@
  * or a change that replaces all members would leave none that is up. Of several changes, it covers those that are
  * ready.
  * (S2) or 500 ms after the hosts could have acknowledged it, so that a dead host does not delay the others. Hosts see
- * only what every live MUX has in force (their views end at muxSafeIndex), so this time begins when no MUX lags behind
+ * only log entries that every live MUX has in force (up to muxSafeIndex), so this time begins when no MUX lags behind
  * the change.
  * (S3) or 10 s after the change, whatever the MUXes do. A MUX that is dead or lags is declared lost long before that,
  * except the last one, which is never declared lost. While that one is silent no packets are forwarded, but operators
@@ -39,7 +39,7 @@ interface Options {
   readonly state: Pick<StateMachine, "pendingActivation">;
   /** Returns the index that the host has in force, or 0 if it is unknown. */
   readonly hostIndex: (host: HostId) => LogIndex;
-  /** Returns the index at which the hosts' views end. */
+  /** Returns the highest log index that every live MUX has in force. Hosts receive no entry above it. */
   readonly muxSafeIndex: () => LogIndex;
   readonly activate: (upToIndex: LogIndex) => void;
 }

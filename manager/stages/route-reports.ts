@@ -9,7 +9,7 @@ import { COMMAND_BYTES_MAX } from "./readable-command.js";
 
 /** Time in ms from the first report to the command. Hosts compare their routes once a second. */
 const GATHER_MS = 2_000;
-/** Size of the reports as JSON at which they are committed early. The other half is a margin for the last report. */
+/** Size of the reports as JSON at which they are committed early: half a command, so that the last one still fits. */
 const GATHER_BYTES = COMMAND_BYTES_MAX / 2;
 
 type Reply = (result: CommandResult) => void;

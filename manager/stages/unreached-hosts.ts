@@ -69,7 +69,7 @@ export class UnreachedHosts {
     return due;
   }
 
-  /** Returns a sentence without the host's name, or "". `isSilent`: the host is reported as silent anyway. */
+  /** Describes the host's problem without its name; "": none. `isSilent`: the host is already reported as silent. */
   textOf(hostId: HostId, isSilent: boolean, nowMs: number): string {
     const host = this.#hosts.get(hostId);
     if (host === undefined) return "";

@@ -58,7 +58,7 @@ export class ActiveTable {
     return this.#runs.get(pool) ?? [];
   }
 
-  /** The pool must have a record. */
+  /** Replaces the pool's latest command runs. The pool must have an `ActiveRecord`. */
   putRuns(pool: PoolId, runs: readonly CommandRun[]): void {
     this.#runs.set(pool, runs);
   }

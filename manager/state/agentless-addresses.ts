@@ -10,8 +10,8 @@ import type { Host } from "./hosts-and-muxes.js";
 import type { State } from "./state.js";
 
 /**
- * Addresses of the site's servers. `sparesJoining` leaves out a server whose agent is about to register: it is a
- * backend that gets an agent, and its carriers serve until then. `except`: further servers to leave out, by name.
+ * Addresses of the site's servers. `sparesJoining` leaves out joined servers whose agents have not registered yet: each
+ * may be an agentless backend that is getting an agent. `except`: further servers to leave out, by name.
  */
 export function serverAddresses(
   { hosts, muxes, servers }: State,

@@ -130,7 +130,7 @@ function shrink(state: State, carriers: readonly DipRecord[], most: number, must
   return spare.length >= excess;
 }
 
-/** (C1) A member that has left its pool keeps its last health while it drains. */
+/** (C1) Sets the pools of a carrier DIP. It keeps its last health in a pool in which its member still drains. */
 function setPools(state: State, carrier: DipRecord, pools: ReadonlySet<PoolId>, index: LogIndex): void {
   const { dipId, pools: before, member } = carrier;
   const added = [...pools].filter((poolId) => !before.has(poolId));

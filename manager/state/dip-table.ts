@@ -157,7 +157,7 @@ export class DipTable {
     return record;
   }
 
-  /** Snapshots contain the pools of a carrier DIP, so the set is replaced and never changed. */
+  /** Replaces the set of a carrier DIP's pools. It is never changed in place, because a snapshot may be reading it. */
   setPools(carrier: DipRecord, pools: Iterable<PoolId>): void {
     this.#images.keep(carrier, (before) => ({ ...before }));
     carrier.pools = new Set(pools);
@@ -314,5 +314,5 @@ export class DipTable {
   }
 }
 
-/** Tenant names have no "/", so that two DIPs never give the same text. */
+/** Map key of a DIP. It is unique, because tenant names have no "/". */
 const keyOf = (tenant: string, address: IpAddress): string => `${tenant}/${address}`;

@@ -108,6 +108,6 @@ export class DrainTable {
   }
 }
 
-/** An ended drain of a DIP that is still a member needs no further step. */
+/** Cluster time at which the drain must end or be removed; Infinity if it has ended and the DIP is still a member. */
 const dueMs = ({ isOver, leftPort, endsMs }: Drain): number =>
   !isOver ? endsMs : leftPort === null ? Infinity : endsMs + DRAIN_SHOWN_MS;

@@ -108,7 +108,7 @@ export class Generations {
     return this.#accounts.get(ref.tenant)?.kept.get(keyOf(ref, generation));
   }
 
-  /** (G2) The tenant's name breaks a tie, because the order of the map differs after a restore. */
+  /** (G2) Evicts one generation. Ties between tenants go by name, because the map's order differs after a restore. */
   #evict(): void {
     const [tenant, { kept }] = [...this.#accounts].reduce((most, one) =>
       (one[1].characters - most[1].characters || byText(most[0], one[0])) > 0 ? one : most,
@@ -159,6 +159,6 @@ const isRun = (part: unknown): part is Run => Array.isArray(part);
 const withoutRuns = (parts: List, next: List): List =>
   parts.flatMap((part) => (isRun(part) ? next.slice(part[0], part[0] + part[1]) : [part]));
 
-/** Equal versions get equal texts, also on a replica that has read the object from a snapshot. */
+/** Sorts keys for `JSON.stringify`, so that equal versions get equal texts, also after loading a snapshot. */
 const sortFields = (_name: string, value: unknown): unknown =>
   isMapping(value) ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => byText(a, b))) : value;

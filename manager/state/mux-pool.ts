@@ -7,7 +7,7 @@ import type { IpAddress, MuxId } from "../../lib/core/brands.js";
 import type { Mux, MuxCapacity } from "./hosts-and-muxes.js";
 import { IdTable } from "./id-table.js";
 
-/** Without a live MUX there is no limit. */
+/** Capacity while no MUX is live: no limit. */
 const UNBOUNDED: MuxCapacity = { rules: Infinity, snatRanges: Infinity };
 
 export class MuxPool {

@@ -7,7 +7,7 @@ import { maglevCapacity } from "../../lib/dataplane/maglev.js";
 import { type BackendPoolSpec, FIXED_MEMBERS_MAX, POOL_MEMBERS_MAX } from "../../lib/objects/backend-pool.js";
 import type { PoolObject } from "./objects.js";
 
-/** Capacities to which a pool grows. The first is that of the table of a pool with the default `maxMembers`. */
+/** Capacities to which a pool grows. 163 members fit into the table of a pool with the default `maxMembers`. */
 const STEPS = [163, FIXED_MEMBERS_MAX, POOL_MEMBERS_MAX];
 
 /** Capacity that the pool would have with this spec. `pool`: the stored pool; null for a new one. */

@@ -31,7 +31,7 @@ export interface RestoredPool {
   readonly waitEndMs: number;
 }
 
-/** Null two minutes after the restore, for a pool created since, and for a pool without `singleActive`. */
+/** The pool's state after a restore; null after two minutes, for a newer pool, and for one without `singleActive`. */
 export function restoredPool(state: State, poolId: PoolId): RestoredPool | null {
   const { nowMs } = state.time;
   const restore = state.epoch.recent(nowMs);

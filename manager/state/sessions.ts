@@ -50,7 +50,7 @@ interface Session {
   readonly id: string;
   lastUsedMs: number;
   newestSequence: number;
-  /** The index is `sequence % 64`. An answer whose sequence has left the window does not count. */
+  /** Stored answers, indexed by `sequence % 64`. One whose sequence has left the window does not count. */
   readonly answers: (RememberedAnswer | undefined)[];
   older: Session | null;
   newer: Session | null;

@@ -124,7 +124,7 @@ export interface StateMachine {
   /** See `Behaviour.statusRevision`; 0 for a kind without one. */
   statusRevision(kind: ObjectKind): number;
   globalEndpoints(): Iterable<Stored<"GlobalEndpoint">>;
-  /** `dnsName` as in the spec: in lower case, without the last dot. */
+  /** Finds a GlobalEndpoint by its DNS name, given in lower case and without the last dot. */
   globalEndpointNamed(dnsName: string): Stored<"GlobalEndpoint"> | null;
   /** Number that changes with every GlobalEndpoint, and with the health of its endpoints. */
   readonly regionRevision: number;

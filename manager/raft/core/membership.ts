@@ -70,7 +70,7 @@ export const membersOf = (membership: Membership): readonly NodeId[] =>
 export const isMember = (membership: Membership, id: NodeId): boolean =>
   isVoter(membership, id) || membership.learners.includes(id);
 
-/** Keys have the same order in all memberships, so equal ones have equal text. */
+/** Compares two memberships as JSON, which relies on all `Member` objects having their keys in the same order. */
 export const sameMembership = (a: Membership, b: Membership): boolean =>
   a === b ||
   JSON.stringify([a.voters, a.outgoing, a.learners, a.members, a.removed]) ===

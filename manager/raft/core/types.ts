@@ -148,7 +148,7 @@ const ENTRY_OVERHEAD_BYTES = 16;
 
 export const entryBytes = (entry: Entry): number => entry.payload.length + ENTRY_OVERHEAD_BYTES;
 
-/** Number of bytes that a fingerprint covers. A command begins with the time of its proposal. */
+/** Number of leading payload bytes that a fingerprint covers. They include the time of the command's proposal. */
 const FINGERPRINT_BYTES = 48;
 
 /** Hash (FNV-1a) that tells apart two entries which two leaders of one term have written. Never 0. */

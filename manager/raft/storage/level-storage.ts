@@ -73,7 +73,7 @@ interface Opened {
   receiving: SnapshotRecord | null;
   /** Set of chunks under which a snapshot of this node is being written. */
   taking: ChunkSet | null;
-  /** Ascending and contiguous. */
+  /** Blocks of entries in the store, contiguous and ascending by index. */
   blocks: BlockInfo[];
 }
 
@@ -402,7 +402,7 @@ function writeFailure(what: string, cause: unknown): AnantaError {
   );
 }
 
-/** The innermost cause is the most specific one, because LevelDB's error is wrapped. */
+/** Returns the message of the innermost cause, which is LevelDB's own error. */
 function reasonOf(cause: unknown): string {
   let error: unknown = cause;
   while (error instanceof Error && error.cause instanceof Error) error = error.cause;

@@ -51,7 +51,7 @@ export const sealFacts = (facts: unknown): Uint8Array => seal(new TextEncoder().
 /** Operation of a batch that stores facts. */
 export const putFacts = (key: Uint8Array, facts: unknown) => ({ type: "put", key, value: sealFacts(facts) }) as const;
 
-/** No further validation: the record is ours, and its checksum was correct. */
+/** Verifies the checksum of a record that `sealFacts` wrote, and parses its JSON without validating the fields. */
 export const unsealFacts = <Facts>(record: Uint8Array): Facts =>
   JSON.parse(new TextDecoder().decode(unseal(record))) as Facts;
 

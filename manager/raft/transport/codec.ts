@@ -143,7 +143,7 @@ function digestFromWire(bytes: Uint8Array): string {
   return digest;
 }
 
-/** Not `slice`: protobufjs returns Buffers, and a Buffer's `slice` is a view. */
+/** Copies bytes. `slice` would not: protobufjs returns Buffers, and a Buffer's `slice` is a view. */
 const copyOf = (bytes: Uint8Array): Uint8Array => new Uint8Array(bytes);
 
 const ticks = (agePlusOne: number): number | null => (agePlusOne ? agePlusOne - 1 : null);

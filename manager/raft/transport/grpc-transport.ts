@@ -334,7 +334,7 @@ export class GrpcTransport implements RaftTransport {
     if (known === null) return;
     this.#options.log.info("a replica was restarted", { peer: peer.id });
     this.#listener?.restarted(peer.id);
-    // (T3) If a Hello of an old process arrives late, the current process connects again and identifies itself.
+    // (T3) End the streams of the peer's other processes. If one was in fact the newest, it connects again.
     for (const [stream, dialledBy] of [...peer.incoming]) {
       if (dialledBy === bootId) continue;
       peer.incoming.delete(stream);

@@ -43,8 +43,8 @@ export interface PeerLaneOptions {
   readonly outboxBytesMax: number;
   welcomed(welcome: WireWelcome): void;
   /**
-   * Called when the stream has closed. Null: by this side. `facts.refused`: no process listens there. See also
-   * `isRefusal`.
+   * Called when the stream has closed. `error` is null if this side closed it, and has `facts.refused` if no process
+   * listens at the peer's address. See also `isRefusal`.
    */
   closed(error: AnantaError | null): void;
   dropped(): void;

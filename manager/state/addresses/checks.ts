@@ -42,7 +42,7 @@ interface WrittenRange extends AddressRange {
   readonly text: string;
 }
 
-/** An address is in one range of one pool at most. */
+/** Checks that no address is in two ranges, whether of one pool or of two. */
 function checkRanges(request: ObjectRequest, pools: readonly AddressPool[]): void {
   /** Reports a problem of the range. Returns false, and reports nothing, if the request does not change its pool. */
   const refuse = ({ pool, at, text }: Omit<WrittenRange, keyof AddressRange>, what: string): boolean => {

@@ -106,7 +106,7 @@ class Chooser {
       : { path: "spec.addressPool", problem: `AddressPool ${named} has no ${addresses}; add some, or name another` };
   }
 
-  /** A Vip and its DIPs have one family. */
+  /** Address family of the members of the Vip's pools, which the Vip must share; null: there are no members. */
   #familyOfMembers(tenant: string, vip: VipSpec): AddressFamily | null {
     for (const name of poolNames(vip)) {
       const ref = { kind: "BackendPool", tenant, name } as const;

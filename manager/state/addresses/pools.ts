@@ -36,7 +36,7 @@ export const isServerAddress = (state: State, address: IpAddress): boolean =>
   state.dips.atLocator(address) !== null ||
   state.muxes.all().some((mux) => mux.address === address || mux.addressIpv6 === address || hasAddress(mux, address));
 
-/** One element for each family that the pool has. */
+/** Counts the pool's used and free addresses, with one result for each of its address families. */
 export function addressUsage(state: State, pool: AddressPoolSpec): readonly AddressUsage[] {
   return (["ipv4", "ipv6"] as const).flatMap((family) => {
     const ranges = rangesOf(pool, family);

@@ -11,7 +11,7 @@ const contextOf = (state: State, nowMs: number): ClaimContext => ({
   completesRecalls: state.has("portReserve"),
 });
 
-/** Returns null when the DIP has its fair share already. */
+/** Records the DIP's claim to `wanted` ranges. Returns null when the DIP has its fair share already. */
 export function claimRanges(
   state: State,
   { space, dip, wanted }: { readonly space: PortSpace; readonly dip: DipId; readonly wanted: number },

@@ -19,11 +19,11 @@ const RUN = field.record({
   durationMs: field.count,
 });
 
-/** Hosts repeat their latest runs, and number them anew in each incarnation. */
+/** True unless `run` was recorded before. Hosts repeat their latest runs, and number them anew in each incarnation. */
 export const isNewRun = (last: CommandRun | undefined, run: Pick<CommandRun, "hostId" | "incarnation" | "number">) =>
   last === undefined || last.hostId !== run.hostId || last.incarnation !== run.incarnation || last.number < run.number;
 
-/** Runs of other hosts' members, and of pools without an active member, are ignored. */
+/** Records a host's runs. Ignores those of other hosts' members, and of pools without an active member. */
 export const REPORT_RUNS = defineCommand({
   kind: "report-runs",
   level: LEVEL_OF.memberCommands,

@@ -53,8 +53,8 @@ const leavingSeconds = ({ drainTimeoutSeconds, commands }: BackendPoolSpec): num
   Math.max(drainTimeoutSeconds, commands?.timeoutSeconds ?? 0);
 
 /**
- * A member that leaves while it is down stays down while it drains. Its health check stops, and its `adminState`, which
- * could override the check, leaves with its spec.
+ * Stores the `adminState` of a member that leaves its pool as its health, so that it stays up or down while it drains.
+ * Its health check stops, and the `adminState`, which overrode the check, is gone with its spec.
  */
 function keepVerdict(
   { health, time }: State,
@@ -93,10 +93,10 @@ export function endDrains(state: State, nowMs: number): void {
   }
 }
 
-/** Time may advance in large steps, so the drain counts as ended from now on. */
+/** Marks the drain as ended at `nowMs`, which may be long after its deadline: cluster time can advance in jumps. */
 const ended = (drain: Drain, nowMs: number): Drain => ({ ...drain, endsMs: nowMs, isOver: true });
 
-/** Number of members that would drain in addition to those of the spec if it took effect now. */
+/** Number of former members that would drain, beside the members of `spec`, if `spec` took effect now. */
 export function leavingCount(state: State, pool: PoolObject, spec: BackendPoolSpec): number {
   const stays = new Set<string>(spec.members.map(({ dip }) => dip));
   const address = ({ dipId }: Drain): string => state.dips.must(dipId).address;

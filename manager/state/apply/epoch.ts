@@ -60,7 +60,7 @@ export const BEGIN_EPOCH = defineCommand({
   },
 });
 
-/** Raises generations, so that none seen before the restore matches another version. Their last six digits stay. */
+/** Raises all objects' generations above those in use before the restore. Their last six digits stay. */
 function raiseGenerations(state: State, first: number): void {
   state.lastGenerations.raiseAll(first);
   for (const object of OBJECT_KINDS.flatMap((kind) => state.objects.sorted(kind))) {
@@ -70,7 +70,7 @@ function raiseGenerations(state: State, first: number): void {
   }
 }
 
-/** Peers and hosts drop the messages of a MUX whose incarnation is below one that they have seen. */
+/** Raises the MUXes' incarnations: peers and hosts drop messages with a lower one than they saw before the restore. */
 function raiseIncarnations({ muxes, projection }: State, first: number): void {
   for (const mux of muxes.all()) muxes.put({ ...mux, incarnation: Math.max(mux.incarnation, first + 1) });
   projection.muxesChanged();

@@ -12,7 +12,7 @@ import { refuse, succeed } from "./outcome.js";
 import { orphanAll } from "./orphans.js";
 
 /**
- * Returns NOT_FOUND for a host that never registered. Fencing a fenced host again has no effect and returns 0 ranges.
+ * Fences a host. Returns NOT_FOUND for one that never registered. Fencing it again has no effect and returns 0 ranges.
  */
 export const FENCE_HOST = defineCommand({
   kind: "fence-host",

@@ -88,7 +88,7 @@ export function forgetUnusedDips(state: State, nextIdBefore: DipId, ended: reado
   if (!isDue || !state.has("forgetting")) return;
   const claims = snat.contested().flatMap((space) => [...space.claims.values()]);
   const named = new Set([...ended, ...snat.quarantines, ...claims].map(({ dip }) => dip));
-  // A backend stays until the search after the one that removes its last port DIP or carrier DIP.
+  // Keep a backend that has a port DIP or carrier DIP. If this search removes those, the next removes the backend.
   for (const { portOf, member } of dips.all()) if (portOf ?? member) named.add(portOf?.backendId ?? member!.dipId);
   for (const dip of dips.all()) {
     const { dipId, hostId, pools } = dip;

@@ -9,7 +9,7 @@ import type { CommandResult } from "../commands/results.js";
 import { putHost } from "./health.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
 
-/** Returns NOT_FOUND for a host that was never registered. If the host is drained already, only the reason changes. */
+/** Drains a host, or changes the reason if it is drained already. Returns NOT_FOUND for an unknown host. */
 export const DRAIN_HOST = defineCommand({
   kind: "drain-host",
   level: LEVEL_OF.hostDrain,

@@ -50,7 +50,7 @@ import { heldByDip, orphan, takeOverHeld } from "./orphans.js";
 import { DIPS_MAX, tooManyDips } from "./limits.js";
 import { type ApplyContext, refuse, succeed } from "./outcome.js";
 
-/** A third-party client with DIPs of its own registers, too. The same `bootId` gets the same answer. */
+/** Registers a Host Agent, or a third-party client with DIPs of its own. The same `bootId` gets the same answer. */
 export const REGISTER_HOST = defineCommand({
   kind: "register-host",
   isLong: true,
@@ -122,11 +122,11 @@ export const REGISTER_HOST = defineCommand({
     );
     if (isFirstOfEpoch) takeOverHeld(context, command.heldRanges, keeping);
     state.epoch.settle(hostId);
-    // An agent that keeps restarting without its record would put one whole reserve after another into quarantine.
+    // Grant only the minimum if ranges were orphaned: an agent in a restart loop would quarantine many whole reserves.
     grantFirstPorts(context, dips, orphaned > 0 ? RESERVE_MIN : Infinity);
     // A repeated registration on a new stream does not change the host's view.
     if (!sameProcess || isMoved || before.isExpired) state.projection.hostChanged(hostId);
-    // For all DIPs of the host, because a running process may list fewer than it has.
+    // The host is no longer silent. Update all its DIPs, because a repeated hello may list fewer than it has.
     if (before?.isExpired === true)
       for (const { dipId } of state.dips.onHost({ hostId, dips })) state.projection.dipChanged(dipId);
     return succeed(context, {

@@ -36,7 +36,7 @@ export function tooManyDips(state: State, added: number): number | null {
   return dips > DIPS_MAX ? dips : null;
 }
 
-/** O(all DIPs). */
+/** Number of DIPs that a host runs or a pool names. O(all DIPs). */
 function dipsInUse(state: State): number {
   let count = 0;
   for (const dip of state.dips.all()) if (dip.hostId !== null || dip.pools.size > 0) count++;

@@ -123,7 +123,7 @@ function firstIpv6(state: State): string | null {
 
 const INCARNATION = { muxId: field.muxId, incarnation: field.count };
 
-/** The MUX has withdrawn its routes and stops. */
+/** Marks a MUX as left: it has withdrawn its routes and stops. */
 export const LEAVE_MUX = defineCommand({
   kind: "leave-mux",
   fields: INCARNATION,

@@ -71,7 +71,7 @@ function store({ state, index }: ApplyContext, { request, before, isChanged }: C
   storeObject(state, object);
 }
 
-/** The checks have shown that reference and spec are of one kind. */
+/** Returns the stored form of a new object. The cast is safe: the checks have matched the kinds of `ref` and spec. */
 function created({ ref, labels, object }: ApplyObject, index: LogIndex, state: State): AnyStoredObject {
   return {
     ref,
@@ -86,7 +86,7 @@ function created({ ref, labels, object }: ApplyObject, index: LogIndex, state: S
   } as AnyStoredObject;
 }
 
-/** Changed labels alone need no activation, so `updatedIndex` stays. */
+/** Returns the object with its new spec and labels. Labels need no activation, so only a spec sets `updatedIndex`. */
 function configured(before: AnyStoredObject, { labels, object }: ApplyObject, index: LogIndex): AnyStoredObject {
   const labelled = { ...before, labels: sortedLabels(labels), generation: before.generation + 1 };
   if (isEqual(before.spec, object.spec)) return labelled;

@@ -21,7 +21,7 @@ export type Held = ReadonlyMap<string, Uint8Array>;
 
 const heldKey = (dip: DipId, vip: IpAddress, protocol: SnatProtocol): string => `${dip}/${vip}/${protocol}`;
 
-/** Includes only ranges of the DIPs in `declaring`. */
+/** Converts declared ranges into bitmaps. Includes only those of the DIPs in `declaring`. */
 export function heldByDip(state: State, heldRanges: readonly HeldRange[], declaring: ReadonlySet<DipId>): Held {
   const held = new Map<string, Uint8Array>();
   for (const { tenant, dip, vip, protocol, range, count } of heldRanges) {

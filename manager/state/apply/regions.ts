@@ -5,7 +5,7 @@ import { defineCommand } from "../commands/command-table.js";
 import { afterResult, ENDPOINT_RESULT } from "../regions/endpoint-health.js";
 import { nothing } from "./outcome.js";
 
-/** Results of endpoints that no longer exist have no effect. */
+/** Records results of checks. Those of endpoints that no longer exist are ignored. */
 export const REPORT_ENDPOINTS = defineCommand({
   kind: "report-endpoints",
   level: LEVEL_OF.regions,

@@ -20,7 +20,7 @@ import {
   type SubmittedCommand,
 } from "./commands.js";
 
-/** Clocks may return fractions. */
+/** Field for a time in ms. It need not be an integer, because clocks may return fractions. */
 const TIME = scalar<number>(
   "a time in ms",
   (stored) => typeof stored === "number" && stored >= 0 && stored <= Number.MAX_SAFE_INTEGER,
@@ -69,7 +69,7 @@ function parse(bytes: Uint8Array): unknown {
 
 /** First character of an actor. Neither a kind nor a session begins with it. */
 const ACTOR_MARK = "@";
-/** The longest identity has a role and two names of 255 characters. */
+/** Maximum length of an actor. The longest identity has a role and two names of 255 characters. */
 const ACTOR_LENGTH_MAX = 600;
 
 const SEQUENCE = integer(1, Number.MAX_SAFE_INTEGER);
@@ -89,7 +89,7 @@ function readSubmitted(stored: unknown, name: string, level: number): SubmittedC
   return { ...readRequest(fields.slice(1), level), actor: first.slice(1) };
 }
 
-/** A session has 32 hex digits, so it is never mistaken for a command's kind. */
+/** Reads a command and its optional origin, whose session of 32 hex digits is never mistaken for a command's kind. */
 function readRequest(fields: readonly unknown[], level: number): SubmittedCommand {
   const first = text.read(fields[0], "kind", level);
   if (!isSession(first)) return { origin: null, command: readCommand(fields, 0, level) };
@@ -99,7 +99,7 @@ function readRequest(fields: readonly unknown[], level: number): SubmittedComman
 
 const SESSION_DIGITS = 32;
 
-/** Checked without a regular expression, which would cost as much as finding the ports of a grant. */
+/** True for 32 lower-case hex digits. A regular expression would cost as much as finding the ports of a grant. */
 function isSession(value: string): boolean {
   if (value.length !== SESSION_DIGITS) return false;
   for (let at = 0; at < SESSION_DIGITS; at++) {

@@ -33,7 +33,7 @@ export function commandTable<Of extends AnyRow>(rows: readonly Of[]) {
   const find = (kind: unknown) => byKind.get(kind) ?? malformed(`unknown kind ${JSON.stringify(kind)}`);
   return {
     rows,
-    /** The cast is safe as long as the caller passes only this command to the row's `apply`. */
+    /** Returns the command's row. The cast is safe as long as the caller passes only this command to its `apply`. */
     rowOf: (command: CommandOfRow<Of>) => find(command.kind).row as Row<string, Fields, ReturnType<Of["apply"]>>,
     read: (stored: unknown, name: string, level: number): CommandOfRow<Of> => {
       const [kind, ...fields] = readArray(stored, name);

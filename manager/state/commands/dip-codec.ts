@@ -12,7 +12,7 @@ const NAMED = field.record({
 
 export type DeclaredDip = field.ValueOf<typeof NAMED>;
 
-/** Identity and name are stored together or not at all. */
+/** Field for a declared DIP. Its identity and name are stored together or not at all. */
 export const DECLARED_DIP: field.Field<DeclaredDip> = {
   read: (stored, name, level) => {
     const isNamed = level >= LEVEL_OF.dipIdentity && field.readArray(stored, name).length === 5;

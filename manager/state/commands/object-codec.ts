@@ -13,7 +13,7 @@ const LABELS = field.scalar<ApplyObject["labels"]>(
   (stored) => isMapping(stored) && Object.values(stored).every((value) => typeof value === "string"),
 );
 
-/** Writing reads the spec, too, which puts its fields into their fixed order. */
+/** Field for an object's kind and spec. `write` also calls `readSpec`, to put the spec's fields in a fixed order. */
 const KIND_AND_SPEC: field.Field<ObjectSpec> = {
   width: 2,
   read: (stored, name, level) => {

@@ -54,7 +54,7 @@ export interface Behaviour<Stored extends AnyStoredObject> {
 
   /** Orders objects in snapshots and activations. Left out: they are ordered by their keys. */
   idOf?(object: Stored): number;
-  /** Converts between a snapshot line without its tag and the fields of all kinds, if the two differ. */
+  /** Converts between `ObjectFields` and the kind's snapshot line without its tag. Left out: they are the same. */
   readonly line?: {
     write(fields: ObjectFields, object: Stored): readonly unknown[];
     read(line: readonly unknown[]): readonly [fields: ObjectFields, own: Partial<Stored>];

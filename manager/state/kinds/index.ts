@@ -21,7 +21,7 @@ const BEHAVIOURS: { readonly [Kind in ObjectKind]: Behaviour<Stored<Kind>> } = {
   AddressPool: addressPool,
 };
 
-/** The caller must pass only objects of this kind to the returned hooks. */
+/** Returns the hooks of a kind. The caller must pass only objects of that kind to them. */
 export const behaviourOf = (kind: ObjectKind): Behaviour<AnyStoredObject> => BEHAVIOURS[kind];
 
 /** True if MUXes use objects of this kind. The others are in force with the entry that stores them. */

@@ -37,8 +37,8 @@ function sessionChanged(state: State, { ref, spec }: Session): void {
 }
 
 /**
- * Copies stay inside the tenant, because both backends must run on a host of this tenant. A backend has at most one
- * session, and a target has none of its own: copies are never copied again.
+ * Checks that both backends of each session run on a host of its tenant, so that copies stay inside the tenant. A
+ * backend has at most one session, and a target has none of its own: copies are never copied again.
  */
 function checkMirrorSessions(request: ObjectRequest): void {
   const { objects } = request.state;

@@ -9,7 +9,7 @@ import { hostsOfTenantChanged } from "./tenant.js";
 export const securityGroup: Behaviour<Stored<"SecurityGroup">> = {
   activation: "staged",
   snapshotTag: "group",
-  // Groups fill no table of the whole site, but the memory of the Managers.
+  // These limits protect the Managers' memory. Groups fill no site-wide table of MUXes or hosts.
   shared: [
     { noun: "security groups", limit: 32_768 },
     { noun: "rules of security groups", limit: 262_144, amount: ({ rules }) => rules.length },

@@ -1,4 +1,4 @@
-/** Tenant in the state. It belongs to itself, and its snapshot line has its name only once. */
+/** Tenant in the state. Its `ref.tenant` is its own name, so its snapshot line stores that name only once. */
 import { KINDS } from "../../../lib/objects/kinds.js";
 import { checkTenant } from "../apply/tenant-checks.js";
 import type { Stored } from "../objects.js";

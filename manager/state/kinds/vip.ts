@@ -13,7 +13,7 @@ import { memberIds } from "./backend-pool.js";
 import type { Behaviour } from "./behaviour.js";
 import { poolWith } from "../../../lib/objects/address-pool.js";
 
-/** Rules that a MUX holds by default, for a site in which none is live. */
+/** Limit of rules while no MUX is live: the number that a MUX holds by default. */
 const RULES_DEFAULT = 65_536;
 
 type Line = readonly [
@@ -34,7 +34,7 @@ export const vip: Behaviour<VipObject> = {
   create: ({ objects }, object) => ({ ...object, vipId: objects.nextVipId++ as VipId, natPorts: [] }),
   store,
   remove,
-  // MUXes must have its pools first.
+  // A VIP is activated only after MUXes have all its pools.
   mustWait: ({ objects }, object) =>
     !object.deleting && objects.poolsNamedBy(object).some(({ active }) => active === null),
   statusRevision: ({ placements }) => placements.revision,

@@ -4,14 +4,14 @@ import type { GlobalEndpointSpec, RegionalEndpoint } from "../../../lib/objects/
 
 type HealthOf = (endpoint: string) => EndpointHealth | null;
 
-/** An endpoint that was never checked counts as up. */
+/** True if the endpoint is up, by its `adminState` or else by its checks. One that was never checked counts as up. */
 export function isAvailable({ adminState, name }: RegionalEndpoint, healthOf: HealthOf): boolean {
   return adminState === "none" ? (healthOf(name)?.isUp ?? true) : adminState === "up";
 }
 
 /**
- * Endpoints that clients may be sent to now. With `priority` and `roundTrip` they are the best ones, equal among each
- * other. With `weight` they are all that are up. Empty: the name has no answer.
+ * Endpoints that clients may be sent to now. With routing by `priority` or `roundTrip`: those that tie for the best
+ * value. With `weight`: all that are up. Empty: the name has no answer.
  */
 export function candidates(spec: GlobalEndpointSpec, healthOf: HealthOf): readonly RegionalEndpoint[] {
   const enabled = spec.endpoints.filter(({ adminState }) => adminState !== "down");

@@ -18,7 +18,7 @@ export const JOIN = {
     publicKey: field.text,
     name: field.label,
     address: field.address,
-    /** Empty: all that the token grants. */
+    /** Requested roles. Empty: all that the token grants. */
     roles: ROLES,
     raftPort: field.integer(1, 65_535),
     apiPort: field.integer(1, 65_535),
@@ -108,7 +108,7 @@ function validToken(
   return refusal("PERMISSION_DENIED", `token ${id} grants only the roles ${granted}; join with these, or ${NEW_TOKEN}`);
 }
 
-/** An operator listens nowhere, so it may share its address. */
+/** True if the server needs its address for itself. One with only the role operator listens on no port. */
 const holdsAddress = ({ roles }: Join["server"]): boolean => roles.some((role) => role !== "operator");
 
 function conflictOf(
@@ -137,7 +137,7 @@ export function moveError(servers: ServerView, moved: Server): AnantaError | nul
   return conflictOf(others, () => false, moved);
 }
 
-/** Returns 0 if the server gets no Manager. */
+/** Returns the node id for the joining server's Manager; 0: it gets no Manager. */
 function nodeIdFor(servers: ServerView, roles: readonly ServerRole[], { nodeIdMin }: Join): number {
   const managerCount = servers.members().filter(({ nodeId }) => nodeId !== 0).length;
   if (!roles.includes("manager") || managerCount >= MANAGERS_MAX) return 0;

@@ -105,7 +105,7 @@ const ROTATE_MUX_KEY = defineChange({
   },
 });
 
-/** Time in ms after which a server's exclusive turn to restart expires. It may have died, or kept the shared key. */
+/** Time in ms after which a server's exclusive right to restart with role keys expires, in case it never does so. */
 const TURN_MS = 300_000;
 
 /** Returns the server that may restart its MUX and Host Agent now. The clocks of the Managers may differ. */
@@ -192,7 +192,7 @@ const REVOKE_CREDENTIAL = defineChange({
   kind: "revoke-credential",
   level,
   noun: "a credential",
-  /** An id or an identity. */
+  /** `name`: a credential's id, or an identity, which revokes all its credentials. */
   fields: { name: field.text },
   apply({ state: { servers } }, { name }) {
     const named = credentialsNamed(servers, name);

@@ -61,7 +61,7 @@ export interface Rotation {
   readonly atMs: number;
   /** Key of the CA, encrypted for each server that ran a Manager. */
   readonly sealedKeys: readonly { readonly publicKey: string; readonly sealed: string }[];
-  /** `Successor` in servers.proto, with base64 for bytes. The last one is this CA. */
+  /** Chain of CA rotations as `Successor` of servers.proto, with base64 for bytes. The last item is the new CA. */
   readonly successors: readonly { readonly pin: string; readonly publicKey: string; readonly signature: string }[];
   readonly hasFormerMuxKey: boolean;
 }
@@ -120,7 +120,7 @@ export type ServerView = Pick<
   | "madeBy"
 >;
 
-/** Records are never changed in place. The lists keep the order in which their records first came. */
+/** Servers, tokens and credentials, each in order of first insertion. Records are never changed in place. */
 export class ServerTable {
   readonly #servers = new Map<string, Server>();
   readonly #tokens = new Map<string, Token>();

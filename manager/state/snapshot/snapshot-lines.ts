@@ -36,7 +36,7 @@ export type FenceLine = ["fence", HostId, LogIndex, string];
 export type ReplicaLine = ["replica", NodeId, number, string];
 /** From feature level 8 on; "credential" and "rotation" from level 9 on. */
 export type ServerLine = ["server", Server] | ["token", Token] | ["credential", Credential] | ["rotation", Rotation];
-/** The id is there from feature level 6 on. Before, it is the number of the line among those of DIPs. */
+/** A DIP. Its id is stored from feature level 6 on; below that, the id is the line's position among the DIP lines. */
 export type DipLine = ["dip", string, IpAddress, HostId | 0, IpAddress | 0, DipId?, BackendTuple?];
 /** From feature level 10 on, in place of a `DipLine`. */
 type PortDipLine = ["port-dip", DipId, backend: DipId, PoolId, Port, isReplaced: 0 | 1];
@@ -65,16 +65,16 @@ export type HostLine = [
   /** From feature level 8 on, for a host that numbers its lists of DIPs. */
   (readonly [revision: number, index: LogIndex])?,
 ];
-/** The verdict is there from feature level 9 on. */
+/** A member that is down. Its verdict is stored from feature level 9 on. */
 export type DownLine = ["down", PoolId, DipId, string, number, LogIndex, BadVerdict?];
-/** From feature level 9 on, and the time of the longest lease from level 10 on. */
+/** A pool's active member, from feature level 9 on. `leaseMs`, its longest lease, is stored from level 10 on. */
 type ActiveLine = ["active", PoolId, epoch: number, DipId, HostId, handover?: HandoverTuple | 0, leaseMs?: number];
-/** From feature level 10 on. */
+/** Latest runs of a pool's commands, from feature level 10 on. */
 type RunsLine = ["runs", PoolId, readonly CommandRun[]];
 type HandoverTuple = readonly [from: HostId, LogIndex, carriers?: readonly HostId[]];
 /** Pool, its next revision, and its sets, the newest first: revision, then DIP and weight of each member. */
 export type TablesLine = ["tables", PoolId, number, readonly TableTuple[]];
-/** The capacity is there from feature level 8 on. Before, it is `maxMembers` of the pool. */
+/** One Maglev table. Its capacity is stored from feature level 8 on; below that, it is the pool's `maxMembers`. */
 export type TableTuple = readonly [revision: number, members: readonly (readonly [DipId, number])[], capacity?: number];
 /** Start, end, whether it has ended, and the port of a former member, or -1. */
 export type DrainLine = ["drain", PoolId, DipId, number, number, 0 | 1, number];

@@ -280,7 +280,7 @@ export class SnatAllocator {
     }
   }
 
-  /** Updates the limits after a change of the DIPs that may own ports of the VIP, or of their number. O(members). */
+  /** Updates the limits after a change of which DIPs may own ports of the VIP, or of how many. O(members). */
   lendingChanged(vip: IpAddress): void {
     const lending = this.#sources.lendingOf(vip);
     const { members, minRanges } = lending ?? { members: NO_MEMBERS, minRanges: 0 };
@@ -321,7 +321,7 @@ export class SnatAllocator {
   }
 }
 
-/** For counts in 1..2^30. */
+/** Smallest power of two that is at least `count`, for counts in 1..2^30. */
 const nextPowerOfTwo = (count: number): number => (count <= 1 ? 1 : 1 << (32 - Math.clz32(count - 1)));
 
 const isEmpty = (space: PortSpace | null): boolean =>

@@ -36,7 +36,8 @@ export interface LentPorts {
 }
 
 /**
- * Describes at most `most` ports, because a VIP may wait for thousands. O(ranges of the rules + quarantined ranges).
+ * Counts the ports that the VIP's rules wait for, and describes the first `most` of them: there may be thousands.
+ * O(ranges of the rules + quarantined ranges).
  */
 export function lentPorts(state: State, spec: VipSpec, most: number): LentPorts {
   const first: LentPort[] = [];

@@ -163,8 +163,8 @@ export class PortSpace {
   }
 
   /**
-   * Copy of the owners, grants and cursor, which is everything that a snapshot needs of a space. At most 100 KiB, 20
-   * us.
+   * Returns a copy of the owners, grants and cursor, which is all that a snapshot needs of a space. The copy has at
+   * most 100 KiB and takes 20 us.
    */
   #ownership(): PortSpace {
     const copy = new PortSpace(this.vip, this.protocol);

@@ -7,7 +7,8 @@ import type { LogIndex } from "../../../lib/core/brands.js";
 import type { PortSpace, Quarantine } from "./port-space.js";
 
 /**
- * RFC 6888 REQ-8 B: 120 s after last use. With half of it, a late segment of the last owner could reach the next one.
+ * Default quarantine: 120 s after last use (RFC 6888 REQ-8 B). With 60 s, a late segment of the last owner could reach
+ * the next one.
  */
 export const QUARANTINE_MS = 120_000;
 

@@ -22,13 +22,13 @@ import type { State } from "../state.js";
 import type { OutboundVip } from "./outbound-index.js";
 import { PORTS_PER_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol } from "./port-ranges.js";
 
-/** 8,192 ports: 1.6 s of 5,000 long-lived connections/s to one destination, which outlasts an election. */
+/** Largest reserve in ranges (8,192 ports). At 5,000 connections/s to one destination it outlasts an election. */
 const RESERVE_MAX = 1_024;
-/** The 32 ports that a Host Agent requests for an idle DIP by itself. */
+/** Smallest reserve in ranges: the 32 ports that a Host Agent requests for an idle DIP by itself. */
 export const RESERVE_MIN = 4;
 /**
- * 64 ports. Backends with an identity (containers) come and go, and the ports of each are quarantined for 120 s. If
- * each reserve took half of what is left, a few dozen containers in that time would exhaust their VIP.
+ * Largest reserve in ranges (64 ports) of a backend with an identity, a container. These come and go, and their ports
+ * are quarantined for 120 s. With reserves of half the free ports, a few dozen would exhaust their VIP.
  */
 const CONTAINER_RESERVE_MAX = 8;
 /** Fractions of the MUXes' table and of a VIP's ports that reserves may take (bounds 2 and 3 above). */

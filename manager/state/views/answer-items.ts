@@ -5,8 +5,8 @@ import type { VipSpec } from "../../../lib/objects/vip.js";
 import type { VipMap } from "../vip-map.js";
 
 /**
- * Maximum number of ACL rules in a list. Every VIP has its own copy at every MUX, and thousands may share a group. A
- * client that no rule matches gets no answer, so a shortened list lets nobody in. See `api/objects/limit-problems`.
+ * Maximum number of ACL rules in a list of `VipAnswers`, of which every MUX has a copy per VIP. A truncated list allows
+ * no extra client: one that no rule matches gets no answer. See `api/objects/limit-problems`.
  */
 export const ANSWER_RULES_MAX = 64;
 

@@ -8,7 +8,7 @@ import { SNAT_PROTOCOLS } from "../snat/port-ranges.js";
 import { protocolsOf, type VipSpec } from "../../../lib/objects/vip.js";
 
 export class EndpointCounts {
-  /** Counts above 0. Ids are never used again, so an array by id would grow with every DIP that ever existed. */
+  /** Endpoints by DIP, without zeros. Not an array: ids are never reused, so that would grow without bound. */
   readonly #ofDips = new Map<DipId, number>();
   readonly #ofHosts = new Map<HostId, number>();
 

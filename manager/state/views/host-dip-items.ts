@@ -201,7 +201,7 @@ const outboundRow = (outbound: VipOutbound, vip: { readonly vipId: VipId; readon
   ...(outbound.priority ? { priority: outbound.priority } : {}),
 });
 
-/** True for the next version of a VIP with ranges. Its endpoints may overlap active ones that have other keys. */
+/** True if `spec` is not active yet and it or the active version has port ranges, so their endpoints may overlap. */
 const mayOverlap = ({ active }: VipObject, spec: VipSpec): boolean =>
   active !== null && spec !== active && (spec.rules.some(isRange) || active.rules.some(isRange));
 

@@ -5,14 +5,14 @@
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../../lib/dataplane/mux-items.js";
 
-/** Tag and value of a number: 32 bits need five bytes, a log index at most eight. */
+/** Maximum protobuf bytes of a number with its tag: 32 bits need five bytes, a log index at most eight. */
 const NUMBER_BYTES = 9;
-/** Tag and length of a text, a list item or a message. One byte more for lengths above 16,383. */
+/** Maximum protobuf bytes of the tag and length that precede a string, a list item or a message. */
 const FRAME_BYTES = 5;
-/** Up to nine small numbers and the frame: DIP ids need at most four bytes. */
+/** Maximum bytes of a pool member: its tag and length, and up to nine small numbers of at most four bytes. */
 const POOL_MEMBER_BYTES = 33;
 const TABLE_MEMBER_BYTES = 19;
-/** Length of a range: an address as text, at most 39 characters, and numbers. */
+/** Maximum bytes of a SNAT range: an address as text, at most 39 characters, and numbers. */
 const RANGE_BYTES = 80;
 
 export function itemBytes(item: MuxItem | HostItem): number {

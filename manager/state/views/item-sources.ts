@@ -186,7 +186,7 @@ export function hostSharedItems(
 ): readonly HostItem[] {
   const named = new Map<string, Set<string>>();
   const pools = new Set<PoolId>();
-  /** Tenants with VIPs that are bound to their region. */
+  /** Tenants with VIPs that only clients in their region may use (`reach: region`). */
   const bound = new Set<string>();
   for (const dip of dips) {
     if (dip.locator === null) continue;

@@ -31,7 +31,7 @@ export class Placements {
     this.#muxes = muxes;
   }
 
-  /** Null: every MUX announces the VIP as its settings say. */
+  /** Returns where the VIP is announced; null: by every MUX, as the MUX's settings say. */
   of(id: VipId): PlacedVip | null {
     return this.#placed.get(id) ?? null;
   }
@@ -51,7 +51,7 @@ export class Placements {
     return !isEqual(before, this.#inputs);
   }
 
-  /** Returns true if the subnets of the VIP have changed. */
+  /** Recomputes the VIP's placement. Returns true if its `subnets` have changed. */
   update(id: VipId): boolean {
     const before = this.of(id)?.subnets ?? [];
     const address = this.#inputs === null ? undefined : this.#objects.vipById(id)?.spec.address;

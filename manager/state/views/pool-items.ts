@@ -181,8 +181,8 @@ function orderOf(
 }
 
 /**
- * The row below `LEVEL_OF.memberFacts`, which has only states. Snapshots contain tables derived from it, so this
- * logic must never change. From `LEVEL_OF.lastResort` on, silence is ignored if it would leave no member for new flows.
+ * Converts a pool's row for levels below `LEVEL_OF.memberFacts`, where members have only a `state`. Snapshots depend on
+ * this logic, so it must never change. From `LEVEL_OF.lastResort` on, silence is ignored if no member would serve.
  */
 function withoutFacts({ featureLevel }: ItemSources, item: MuxPoolItem): MuxPoolItem {
   // With `failOpen`, members that are down get flows when none is up. Those of a silent host must not, so they drain.

@@ -43,8 +43,8 @@ import { View } from "./view.js";
 import { ViewCapture } from "./view-capture.js";
 
 /**
- * Number of large items in one step of `rebuild`. A VIP has up to 16,128 port ranges; a pool some 700 rows and as many
- * hosts; 16 DIPs some 300 endpoints.
+ * Number of VIPs or pools, and of DIPs, in one step of `rebuild`. A VIP has up to 16,128 port ranges; a pool some 700
+ * rows and as many hosts; 16 DIPs some 300 endpoints.
  */
 const PER_STEP = 1;
 const DIPS_PER_STEP = 16;
@@ -428,7 +428,7 @@ export class Projection {
     for (const host of this.#tables.replace(id, items, hosts)) this.#view(host);
   }
 
-  /** The items of a backend and of its port DIPs depend on each other, and those of carrier DIPs on both. */
+  /** Marks the DIPs that share a backend with a marked DIP (its own, port and carrier DIPs) if they depend on it. */
   #markSameBackends(): void {
     const { dips } = this.#sources;
     for (const portDip of dips.portDips())
