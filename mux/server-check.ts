@@ -18,7 +18,7 @@ import type { ServerUse } from "../lib/linux/server-process.js";
 import { layoutOf, type MuxConfig, type XdpIoConfig } from "./config.js";
 import { type IoPlan, planIo } from "./io/io-plan.js";
 
-/** Without CAP_PERFMON the kernel refuses the XDP program, because it computes with packet pointers. */
+/** Capabilities that a MUX needs. The XDP program needs CAP_PERFMON, because it computes with packet pointers. */
 export const MUX_CAPABILITIES = ["CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_BPF", "CAP_PERFMON"];
 
 /** Name of the program in `mux/kernel/bpf/mux.bpf.c`. */
@@ -63,8 +63,8 @@ function checkServer(io: XdpIoConfig, server: Server): readonly Finding[] {
 }
 
 /**
- * `isDriverKnown` is false if the kernel does not report the driver's XDP features. Only attaching a program would
- * reveal them, and that interrupts the traffic of many NICs.
+ * Returns the finding of `--check` about the hook. `isDriverKnown` is false if the kernel does not report the driver's
+ * XDP features. Only attaching a program would reveal them, and that interrupts the traffic of many NICs.
  */
 export function hookFinding({ mode, reason }: IoPlan, isDriverKnown: boolean): Finding {
   if (mode === "native") return ok("hook", isDriverKnown ? "native XDP" : "XDP in the driver, if the driver has it");

@@ -35,7 +35,7 @@ export interface DemoOptions {
   readonly elapsedMs: () => number;
 }
 
-/** Fields of the RESULT line, with the unit last. Null: not measured. */
+/** Fields of the RESULT line. The name of a measure ends with its unit; null: not measured. */
 export interface DemoResult {
   readonly passed: boolean;
   readonly [measure: string]: number | boolean | null;
@@ -298,7 +298,7 @@ export class Demo {
   async #killMux(): Promise<string> {
     const site = this.#site;
     const { clock } = site.env;
-    const victim = site.plan.muxes[0]!; // the plan has two
+    const victim = site.plan.muxes[0]!; // the plan has two MUXes
     const killedMs = clock.nowMs();
     site.supervisor.killAndHold(victim.name);
     this.#say(`${victim.name} gets SIGKILL`);

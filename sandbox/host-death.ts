@@ -21,7 +21,7 @@ export async function hostDies(
   say: (text: string) => void,
 ): Promise<number> {
   const { fabric, supervisor, env, plan } = site;
-  const { name } = plan.hosts.at(-1)!; // the plan has three
+  const { name } = plan.hosts.at(-1)!; // the plan has three hosts
   supervisor.killAndHold(name);
   say(`${name} gets SIGKILL`);
   const noticed = site.wait.atMost(NOTICED_MS, `the death of ${name} to be noticed`, async () => {

@@ -40,8 +40,8 @@ export interface ViewSize {
 }
 
 /**
- * Command that sets the endpoints of the command line. Three of five fit into 80 columns, and each replica knows the
- * others.
+ * Returns the shell command that points `ananta` at the Managers. It names three of the five replicas, to fit into 80
+ * columns; each replica knows the others.
  */
 const exportText = (endpoints: readonly string[]): string =>
   `export ANANTA_ENDPOINTS=${endpoints.slice(0, 3).join(",")}`;
@@ -330,7 +330,7 @@ export class LiveView {
   }
 }
 
-/** "router: mux-1 announces 203.0.113.10" */
+/** Formats a router event, such as "router: mux-1 announces 203.0.113.10". */
 export function routerEventText(event: RouterEvent): string {
   switch (event.kind) {
     case "route-added":

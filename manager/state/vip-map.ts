@@ -233,7 +233,7 @@ export class VipMap {
   #unlink(object: AnyStoredObject): void {
     if (isOfKind("Tenant", object)) this.#tenants.delete(object.ref.name);
     else if (isOfKind("GlobalEndpoint", object)) {
-      // Another object may have taken over the name in the same entry.
+      // Another object may have taken over the DNS name in the same log entry.
       const owner = this.#byDnsName.get(object.spec.dnsName);
       if (owner !== undefined && objectKey(owner.ref) === objectKey(object.ref))
         this.#byDnsName.delete(object.spec.dnsName);

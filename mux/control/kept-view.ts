@@ -25,15 +25,15 @@ const DELAY_PER_RECORD_MS = 10;
 const WRITE_DELAY_MAX_MS = 5_000;
 /** Interval in ms at which the head is written while nothing changes. */
 const REFRESH_MS = 600_000;
-/** (K2) A day covers a power cut. After a longer time the VIPs may belong elsewhere. */
+/** Maximum age in ms of a usable copy (K2). A day covers a power cut; later the VIPs may belong elsewhere. */
 const AGE_MAX_MS = 86_400_000;
 /** Number of records in one write: about a millisecond of work between two batches of packets. */
 const RECORDS_PER_WRITE = 256;
 /** Number of SNAT ranges in one write, also about a millisecond of work. */
 const RANGES_PER_WRITE = 16_384;
-/** abstract-level leaves this option to its implementations. All implementations in use support it. */
+/** Write option for fsync. abstract-level does not declare it, but all implementations in use support it. */
 const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
-/** After a restart within the process (`RenewingMux`), the store is locked until the old MUX has finished writing. */
+/** Attempts to open a locked store. After a restart by `RenewingMux`, the old MUX may still be writing to it. */
 const OPEN_ATTEMPTS = 40;
 const OPEN_PAUSE_MS = 25;
 const FORMAT_VERSION = 1;

@@ -82,7 +82,7 @@ export class Lease {
     if (this.#lag === null && inForce < applied) this.#lag = { index: applied, sinceMs: nowMs };
   }
 
-  /** Restarts the comparison: indexes before and after a restore are unrelated. */
+  /** Forgets the lag that `compare` has measured: log indexes before and after a restore are unrelated. */
   newEpoch(): void {
     this.#lag = null;
   }

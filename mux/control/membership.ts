@@ -100,7 +100,7 @@ export class Membership {
     return this.#isAnnouncing;
   }
 
-  /** True if this MUX would announce but for its peers. It keeps the VIPs that they cannot announce (M1). */
+  /** True if this MUX may announce, even while withdrawn, the VIPs that no peer can announce (M1). */
   get standsBy(): boolean {
     return this.#mayStandIn && !this.#stopping && this.state.kind !== "replaced";
   }

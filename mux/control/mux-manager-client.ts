@@ -37,7 +37,7 @@ type Stream = ReplicaStream<ToManager>;
 
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.MuxService, "follow", ananta.v1);
 
-/** Interval in ms of counters and of reports on good hosts. While the Managers are idle: every third renewal. */
+/** Intervals in ms of reports on counters and good hosts: normally, and while the Managers are idle. */
 const REPORT_MS = 1_000;
 const IDLE_REPORT_MS = 3 * IDLE_TICKER_MS;
 /** Time in ms after the start from which the view on disk is used, if no Manager has answered. */
@@ -433,7 +433,7 @@ export class MuxManagerClient {
         ...fields,
         by: state.by,
       });
-      this.#follower.stop(); // the Managers would count acknowledgements and renewals of this process for the other one
+      this.#follower.stop(); // else the Managers would credit this process's acks and renewals to its replacement
     } else if (state.kind === "stale")
       this.#log.warn("membership changed: its peers have left this MUX behind, routes withdrawn", fields);
     else if (state.kind === "withdrawn") this.#log.warn("membership changed: routes withdrawn", fields);

@@ -5,7 +5,7 @@
  */
 import { CLOSED, type FlowTable, TRUSTED } from "./flow-table.js";
 
-/** Share of the trusted quota above which the table is crowded. A table that can grow does so at two thirds. */
+/** Share of the trusted quota above which closed connections are evicted. A resizable table grows earlier, at 2/3. */
 const CROWDED = 3 / 4;
 /** Idle time in ms after which a closed connection may be evicted. TCP has retransmitted a FIN five times by then. */
 const QUIET_MS = 10_000;

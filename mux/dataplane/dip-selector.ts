@@ -55,7 +55,7 @@ export interface DipSelectorParts {
 export class DipSelector {
   /** Entry of the flow table that named the DIP of the last packet, or `NOT_FOUND`. */
   entry = NOT_FOUND;
-  /** Entry of the last packet's flow, also of a new one, or `NOT_FOUND`. */
+  /** Entry in which the last packet is counted: its flow's, even if just created; or `NOT_FOUND`. */
   countedEntry = NOT_FOUND;
   /** Rule that the last packet matched. Valid only if `entry` is set. */
   rule = NOT_FOUND;
@@ -149,8 +149,8 @@ export class DipSelector {
   }
 
   /**
-   * Handles a packet to a port that no rule has. If a rule had it when the flow began, the client gets a reset. The
-   * backend gets the client's own reset, which is the answer to its next segment.
+   * Handles a packet to a port that no rule has. If the flow began under a rule that has been removed, a TCP client
+   * gets a reset. Resets from the client are still forwarded, so that the backend ends the connection, too.
    */
   #withoutRule(batch: PacketBatch, vipId: number, ports: number, hash: number, now: number, out: PacketBatch): number {
     const header = this.#header;
@@ -291,7 +291,8 @@ export class DipSelector {
     if (!rules.dispatches(rule)) return isCopy ? member : this.#tables.memberByHash(rule, slotHash);
     const ruleBit = rules.ruleBits[rule]!;
     if (!isCopy) {
-      // As in the kernel (C5), a SYN for the ports of an open connection needs no successor, and spares other rivals.
+      // With least connections, a SYN stays at the member of its flow entry if that connection is open, or if moving
+      // would evict another flow's rival from the SYN cache. The kernel does the same (C5 in `mux-choose.h`).
       const stays =
         counts && entry !== NOT_FOUND && (this.#handshakes.isOpen(entry) || synCache.hasOtherRival(tableHash));
       member = stays ? this.#flows.member(entry) : NOT_FOUND;

@@ -71,7 +71,7 @@ export class EffectivePools {
   health = NO_FINDINGS;
   #cutOff: (CutOff & { readonly health: HostHealth }) | null = null;
   readonly #hostOf: (dipId: number) => number;
-  /** Pools as the Managers sent them, and as they are stored. */
+  /** Each pool as the Managers sent it (`sent`), and as the effective pool in this MUX's tables (`stored`). */
   readonly #pools = new Map<number, { readonly sent: MuxPoolItem; readonly stored: MuxPoolItem }>();
 
   constructor(hostOf: (dipId: number) => number) {
@@ -111,7 +111,8 @@ export class EffectivePools {
       const reached = servingMembers(stored).filter((member) => !isSilent(member));
       if (!isFencedOut && reached.some(({ verdict }) => verdict === undefined)) continue;
       pools.add(poolId);
-      // Failing open is for a faulty health check. If the Managers saw the check pass, the cause is the partition.
+      // A MUX in the minority does not count on failing open, unless the Managers' pool fails open, too: otherwise the
+      // health checks fail because of the partition, not because they are faulty.
       if (reached.length === 0 || (isInMinority && (isFencedOut || !failsOpen(sent)))) dead.add(poolId);
     }
     this.#cutOff = { health, pools, dead, isInMinority };

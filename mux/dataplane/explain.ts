@@ -42,7 +42,7 @@ export interface MuxExplanation {
 
 export interface ExplainOptions {
   readonly nowMs: number;
-  /** The packet is a SYN, for which the flow table is not used. Default false. */
+  /** True: explain a SYN, for which the flow table is not used. Default false. */
   readonly syn?: boolean;
 }
 

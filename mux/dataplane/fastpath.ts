@@ -49,8 +49,8 @@ import type { MuxTables } from "./tables.js";
 /** Value of `redirectedAt` for a flow that is never redirected, for example because its source is no VIP. */
 const NEVER = 1;
 /**
- * Minimum time in ms between two messages about one flow. A message takes 1 ms across the site, and segments are still
- * under way then.
+ * Minimum time in ms between two redirects of one flow. Segments that were sent before the hosts got a redirect still
+ * arrive here, and must not trigger another one.
  */
 const AGAIN_MS = 1_000;
 /**
@@ -63,7 +63,7 @@ const REDIRECTS_PER_SECOND = 5_000;
 /** Maximum number of flow entries that one tick checks for revocations. */
 const REVOKE_MAX = 65_536;
 
-/** Larger than the number of entries. A position of the scan is its round times this number, plus the entry. */
+/** Scan positions per pass over the flow table, more than it has entries: position = pass * `ROUND` + entry. */
 const ROUND = 2 ** 26;
 const MESSAGES_PER_FLOW = 2;
 
@@ -128,7 +128,7 @@ export class Fastpath {
     const responder = this.#end(tables.dips.dipId(dipSlot));
     if (initiator === null || responder === null || initiator.dipId === responder.dipId) return;
     const { isIpv6 } = tables.dips;
-    // no outer header can have an IPv4 and an IPv6 address
+    // The two hosts cannot tunnel to each other if their locators are of different address families.
     if (isIpv6[initiator.dipSlot] !== isIpv6[responder.dipSlot]) return;
     if (out.freePackets <= MESSAGES_PER_FLOW) return; // the segment itself needs room first
     if (!this.#bucket.take(now)) return;

@@ -32,7 +32,7 @@ export class Floods {
     return this.#foundAt.size > 0 && this.#foundAt.has(vipId);
   }
 
-  /** True if new flows may go without an entry: the VIP is flooded now, and no packets are left to former filters. */
+  /** True if new flows may go without an entry: the VIP is flooded now, and `KernelTables.isDeferring` is false. */
   spares(vipId: number): boolean {
     return this.#foundAt.get(vipId) === this.#now && this.#kernel?.isDeferring !== true;
   }

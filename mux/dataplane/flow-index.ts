@@ -51,9 +51,9 @@ export class FlowIndex {
   #tagWords!: Int32Array;
   readonly #ordered: KernelMemory["ordered"] | null;
   #groups: number;
-  /** Number of flows behind each bit of each group's `overflow`. */
+  /** For each `overflow` bit of each group: the number of flows that have set it and are stored in another group. */
   #overflows: Uint8Array;
-  /** First two words of each entry's source. Their memory stays untouched while all clients use IPv4. */
+  /** First 64 bits of each entry's source address. Never written while all clients use IPv4, which saves memory. */
   #prefixes: Int32Array;
   #key0 = 0;
   #key1 = 0;
@@ -147,7 +147,7 @@ export class FlowIndex {
   remove(entry: number): void {
     const tableHash = this.tableHashAt(entry);
     this.#tags[entry + groupOfEntry(entry)] = 0;
-    this.entries[(entry << ENTRY_SHIFT) + VIP] = 0; // the program may compare a free entry
+    this.entries[(entry << ENTRY_SHIFT) + VIP] = 0; // clears the key: the eBPF program may still read a free entry
     this.#countOverflows(entry, tableHash, -1);
   }
 
@@ -173,7 +173,7 @@ export class FlowIndex {
     const [source0, source1] = [this.#prefixes[2 * entry]!, this.#prefixes[2 * entry + 1]!];
     const [source2, source3] = [this.entries[at + CLIENT_HIGH]!, this.entries[at + CLIENT_LOW]!];
     const folded = { source0, source1, source2, source3 };
-    return [source0, source1, this.#clientHigh(folded), this.#clientLow(folded)]; // folding twice undoes it
+    return [source0, source1, this.#clientHigh(folded), this.#clientLow(folded)]; // XOR again restores the address
   }
 
   /**
@@ -191,7 +191,7 @@ export class FlowIndex {
     remap();
     this.#groups = flowGroupsFor(room);
     if (this.#ordered === null) this.#allocate();
-    // The last page of a smaller table keeps what lay behind its end, so more than the former table must be cleared.
+    // Clear the whole new table: the memory page in which the former table ended may have stale data behind that end.
     this.#tags.fill(0, 0, this.#groups * GROUP_BYTES);
     this.entries.fill(0, 0, this.end << ENTRY_SHIFT);
     this.#overflows = new Uint8Array(this.#groups * GROUP_BYTES);
@@ -211,8 +211,8 @@ export class FlowIndex {
   }
 
   /**
-   * An entry has the last 64 bits of the source, mixed with a keyed hash of the first 64 unless these are 0. Only
-   * clients in different IPv6 networks can be confused, and only if both their ports and these 64 bits are equal.
+   * With `#clientLow`, compresses a source address to 64 bits: its last 64, XORed with a keyed hash of the first 64
+   * unless those are 0. Two clients collide only if they are in different IPv6 networks and their ports are equal, too.
    */
   #clientHigh({ source0, source1, source2 }: Source): number {
     return (source0 | source1) === 0 ? source2 : source2 ^ mixWords(source0 ^ this.#key0, source1, 0, 0);
@@ -245,7 +245,7 @@ export class FlowIndex {
     );
   }
 
-  /** The product is exact up to 2^21 groups, which hold 12 million flows. */
+  /** Scales a 32-bit hash to a group number. The float product is exact up to 2^21 groups (12 million flows). */
   #groupOf(probe: number): number {
     return (((probe >>> 0) * this.#groups) / 2 ** 32) | 0;
   }

@@ -29,8 +29,8 @@ export const MEMBER_BITS = 0x3f_ffff;
 export const CLASS_SHIFT = 22;
 export const CLASS_BITS = 0x3f;
 /**
- * Replaces the member in a `struct binding` of inbound NAT. The generation field then holds the id of the DIP. It is
- * unrelated to the flows that hosts report (`pinned-flows.ts`).
+ * Value of `member` in a `struct binding` for a flow of inbound NAT, whose `generation` then holds the id of the DIP.
+ * Despite its name, this value is unrelated to the pinned flows that hosts report (`pinned-flows.ts`).
  */
 export const PINNED = 1 << 29;
 

@@ -56,7 +56,7 @@ export class Handshakes {
   /** Moves a handshake that its member has not accepted to `member`. False: the flow table has no room for that. */
   move(entry: number, header: PacketHeader, member: number, sequence: number, now: number): boolean {
     const flows = this.#flows;
-    if (flows.isn(entry) === sequence) flows.setIsn(entry, ~sequence); // else `begin` sees a mere copy
+    if (flows.isn(entry) === sequence) flows.setIsn(entry, ~sequence); // else `begin` ignores it as a retransmission
     this.begin(entry, header, member, sequence, now);
     return flows.isLive(entry) && this.memberOfSyn(entry, header, sequence) === member;
   }

@@ -56,7 +56,7 @@ interface Receivers {
 }
 
 export class HostMessages {
-  /** True if the last packet was a valid message of the kind that idle hosts send, too. */
+  /** True if the last packet was a valid message about sticky clients. Hosts send those even when idle. */
   wasRoutine = false;
   readonly #receivers: Receivers;
   readonly #checks = new Map<number, TokenBucket>(
@@ -109,7 +109,7 @@ export class HostMessages {
     return NO_FAULT;
   }
 
-  /** Applies a first claim. A refused claim gets a receipt, too, or its host would wait in vain. */
+  /** Applies a host's first claim of new UDP flows. Sends a receipt even if it is refused: the host waits for one. */
   #firstClaim(content: DataView, dipSlot: number, now: number, out: PacketBatch): number {
     const { fastpath, pinned } = this.#receivers;
     const claim = readFirstClaim(content);

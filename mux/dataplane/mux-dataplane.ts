@@ -55,7 +55,7 @@ import type { ArraySizes, TableSizes } from "./table-sizes.js";
 import { MuxTables } from "./tables.js";
 import { WatchedSlots } from "./watched-slots.js";
 
-/** Number of counters in the sketch. It contains every client with more than 1 in 256 of the samples. */
+/** Number of counters in the heavy-hitter sketch, which has every client with more than 1 in 256 of the samples. */
 const HEAVY_HITTERS = 256;
 /** Interval in ms of halving the counts, so that clients that were heavy a few minutes ago disappear. */
 const FADE_MS = 60_000;
@@ -65,7 +65,7 @@ export interface MuxDataplaneOptions {
   readonly address: IpAddress;
   readonly layout?: Partial<MuxLayout>;
   readonly timeouts?: Partial<MuxTimeouts>;
-  /** Default 1,500. */
+  /** Maximum length of a packet in bytes, with its outer header. Default 1,500. */
   readonly fabricMtuBytes?: number;
   /** Outer source address of IPv6 tunnel packets. Default: none, and IPv6 locators are "unsupported". */
   readonly addressIpv6?: IpAddress;
@@ -78,7 +78,7 @@ export interface MuxDataplaneOptions {
   readonly packetsPerSecondMax?: number;
   /** Tables shared with the kernel's program, which forwards most packets by itself. Default: no program. */
   readonly kernel?: KernelMemory;
-  /** Routes of that program. */
+  /** Routes by which the eBPF program reaches the locators. */
   readonly routes?: KernelRoutes;
 }
 

@@ -2,7 +2,7 @@
 import type { PacketHeader } from "../../lib/packet/header.js";
 import type { HeavyHitters } from "../fairness/heavy-hitters.js";
 
-/** At a million packets/s this gives a thousand samples per second. */
+/** Default number of packets per sample. At a million packets/s it gives a thousand samples per second. */
 export const SAMPLE_ONE_IN = 1_000;
 
 export class PacketSamples {

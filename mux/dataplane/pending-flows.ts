@@ -69,7 +69,7 @@ export class PendingFlows {
     return (word & IS_RETURNED) !== 0 && (word & MEMBER_BITS) !== member;
   }
 
-  /** Completes a `new_flow` record that has only its id from the pending UDP flow. False: there is no such flow. */
+  /** Fills `record`, a `new_flow` of which only `id` is set, from its pending UDP flow. False: there is none. */
   readDatagrams(tableHash: number, record: Int32Array): boolean {
     const at = this.#findLive(tableHash, record[NEW_FLOW.id + ID.hash]!, PROTOCOL_UDP);
     if (at === NOT_FOUND) return false;

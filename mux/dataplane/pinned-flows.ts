@@ -122,9 +122,9 @@ export class PinnedFlows {
   }
 
   /**
-   * Assigns UDP flows to the member that claims them (K1, K2 in `claimed-flows.ts`). `areNew`: replace existing
-   * entries, which are of earlier flows and may have their rule's short idle time, while hosts repeat claims only once
-   * a minute. Returns the flows that DIPs at other locators have lost.
+   * Assigns UDP flows to the member that claims them (K1, K2 in `claimed-flows.ts`). Returns the flows that DIPs at
+   * other locators have lost. `areNew`: also replace entries that already name the member. They are left from earlier
+   * flows, and their rule's idle time may end before the host repeats its claim a minute later.
    */
   claim(named: readonly ReportedFlow[], dipSlot: number, areNew: boolean, now: number): readonly LostFlow[] {
     const { vips, dips, members } = this.#tables;
@@ -228,7 +228,7 @@ export class PinnedFlows {
     if (!dips.haveSameLocator(members.dipSlot[member]!, dipSlot)) return; // the entry is valid
     const dipId = members.dipId(member);
     const pool = this.#poolOf(vips.vipId(vipSlot), ports);
-    // TCP needs a rule for second chance to find the real owner. UDP stays while its member gets new flows.
+    // Keep a TCP entry whose port has no rule, as second chance needs one; and a UDP entry whose member gets new flows.
     const isOver = protocol === PROTOCOL_TCP ? pool !== null : !pool?.takesFlows(members.find(pool.poolId, dipId));
     if (isOver) this.#flows.release(entry);
   }

@@ -190,7 +190,7 @@ export class MuxPipeline {
     if (isRelayed) {
       const ecn = decapsulatedEcn(outerTos, header.tos);
       if (ecn < 0) return DROP.bad_encapsulation;
-      header.tos = (header.tos & ~ECN_MASK) | ecn; // the inner packet stays as it is; the agent combines both fields
+      header.tos = (header.tos & ~ECN_MASK) | ecn; // for the new outer header; the agent merges it into the inner one
     }
     const vips = tables.vips;
     const vipSlot = vips.find(header.destination0, header.destination1, header.destination2, header.destination3);

@@ -49,7 +49,7 @@ const wordOf = (member: number, dipId: number): number => (1 << 31) | ((tagOf(di
 /** Returns the first entry of one of the hash's two buckets. */
 const bucketOf = (hash: number, choice: number): number => ((hash >>> (16 * choice)) & (BUCKETS - 1)) * IN_BUCKET;
 
-/** Maps each of `carriers` (the pool's, now or before a change) that does not serve to its member's serving ones. */
+/** Maps each of `carriers` that gets no new flows to the carriers of the same agentless member that do. */
 function heirsAmong(carriers: Pool["carried"], { members, carried }: Pool): StickyPool["heirs"] {
   const serving = groupBy(carriers.size === 0 ? [] : [...members], (slot) => carried.get(slot));
   return new Map(
@@ -108,7 +108,7 @@ export class StickTable {
     return this.#filling === null;
   }
 
-  /** The pool's clients stay in the table until the next sweep. */
+  /** Removes a pool. Its clients stay in the table until the next sweep. */
   removePool(poolId: number): void {
     this.#pools.delete(poolId);
   }

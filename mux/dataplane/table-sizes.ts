@@ -9,7 +9,7 @@
 import { MUX_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { MuxLayout } from "../../lib/dataplane/layouts.js";
 
-/** Numbers of records. */
+/** Capacity of each shared table, in records. */
 export interface TableSizes {
   readonly vips: number;
   readonly dips: number;
@@ -24,7 +24,7 @@ export interface TableSizes {
   readonly pendingBuckets: number;
 }
 
-/** Adds the arrays that only some pools need, and that the pipeline indexes the same way at any size. */
+/** `TableSizes` plus the arrays that only some pools need. Resizing these does not change a record's index. */
 export interface ArraySizes extends TableSizes {
   readonly loads: number;
   /** 1 while no pool uses least connections, else the full size. */
@@ -41,7 +41,7 @@ const { maps, lengths } = MUX_BPF;
 export const QUEUE_BLOCK = 64;
 /** Maximum number of routes in the hop table. */
 export const ROUTES = 16_384;
-/** Mean number of records in a bucket of ports at which their table is full. A bucket has room for seven. */
+/** Mean number of records per bucket at which the table of ports counts as full. A bucket has room for seven. */
 export const PORTS_PER_BUCKET = 4;
 /** Number of records of `vipAddresses` that count as used for each VIP. The low load factor keeps searches short. */
 export const ENTRIES_PER_VIP = 2;

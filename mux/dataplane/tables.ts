@@ -195,7 +195,7 @@ export class MuxTables implements Tables<MuxItem, MuxChange> {
     this.rules.tick(now, (vipId, protocol, port) => this.balancer?.settleRule(vipId, protocol, port));
   }
 
-  /** Moves UDP flows off members of silent hosts that get no new flows. A client that keeps sending would be stuck. */
+  /** Unbinds UDP flows from members that get no new flows and whose host is silent. Busy flows would never expire. */
   #releaseSilent(): void {
     const { silentHosts } = this.#effective.health;
     if (silentHosts.size === 0) return;

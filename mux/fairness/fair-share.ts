@@ -7,7 +7,7 @@
 
 export interface Demand {
   readonly packetsPerSecond: number;
-  /** At least 1. */
+  /** Relative weight of this demand, at least 1. */
   readonly weight: number;
 }
 

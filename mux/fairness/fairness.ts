@@ -34,7 +34,7 @@ export interface Load {
   readonly isOverloaded: boolean;
   readonly packetsPerSecond: number;
   readonly capacity: number;
-  /** Largest excess first, at most ten. */
+  /** The VIPs with the most packets above their fair share, largest excess first; at most ten. */
   readonly topTalkers: readonly TopTalker[];
 }
 

@@ -31,7 +31,7 @@ export const AVOID_MS = 1_200;
 export const SHARED_MACHINE_AVOID_MS = 4_000;
 /** Time in ms after which a report expires (N1). Hosts repeat theirs every 1 to 2 s. */
 const REPORT_MS = 3_500;
-/** Times in ms for which one answer marks a silent host as reachable, and for which the others may follow (N3). */
+/** Times in ms (N3): a silent host counts as reachable after one answer; other silent hosts get to answer, too. */
 const ANSWER_MS = 400;
 const HEALING_MS = 600;
 /** Factor by which `HEALING_MS` grows with each later term, and the maximum result in ms (N4). */
@@ -115,7 +115,7 @@ export class HostHealthCollector {
       for (const hostId of silentHosts) hosts.get(hostId)!.nextAtMs = nowMs; // `silentHosts` is a subset of `hosts`
     }
     for (const [hostId, reports] of this.#reports) {
-      // A host that fails together with the Managers is silent before this MUX's lease ends, so count it again then.
+      // (N2) also applies to a host that fell silent together with the Managers, before this MUX's lease ended.
       const wasSilent = !before.hasManagers && before.silentHosts.has(hostId);
       const fellSilent = !hasManagers && silentHosts.has(hostId) && !wasSilent;
       for (const [key, report] of reports) {

@@ -269,7 +269,7 @@ export class HostProbes {
     return { probe: { kind: HOST_PROBE, hostId, sequence, muxMark: this.#mark, agentMark }, source, to };
   }
 
-  /** Does nothing if the interface has no frame for the probe, which must not count as lost. */
+  /** Appends the host's next probe to `out`. If there is no room, the probe counts as neither sent nor lost. */
   #probe(host: ProbedHost, out: PacketBatch): void {
     const next = this.#nextProbe(host);
     if (next === null) return;

@@ -34,7 +34,7 @@ export const FAREWELL_MS = 10_000;
 /** Bit mask of the last 32 probes, all answered. */
 const ALL = 0xffff_ffff;
 const SILENT_BITS = 0b1_1111;
-/** Minimum time in ms without an answer after which a host is silent. Its answers may take longer than five probes. */
+/** Minimum time in ms without an answer before a host is silent. A slow host may lag five probes behind. */
 const SILENT_MS = 500;
 const RETURNED_BITS = 0b1111;
 /**
@@ -102,7 +102,7 @@ export class ProbedHost {
     if (nowMs >= this.#farewellUntilMs) this.#judge(nowMs); // (H3)
     const agent = this.#lateness.state(nowMs);
     this.agent = isAbsent(agent) && this.awaitsSuccessor(nowMs) ? "late" : agent; // (H3)
-    // All probes lost: the host is off, perhaps for days.
+    // A host that has lost all probes is off, perhaps for days, so it gets no faster probes either.
     const isSettled = this.#answers === ALL || this.#answers === 0;
     this.unansweredSinceMs = Math.min(this.unansweredSinceMs, nowMs);
     const isInDoubt = this.isKnown && !isSettled;

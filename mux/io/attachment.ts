@@ -60,7 +60,7 @@ export class Attachment {
   use(object: BpfObject): void {
     try {
       this.#xdp?.replace(object.program("take"));
-      this.#programs[0]!.replace(object.program("ananta_mux")); // the ingress
+      this.#programs[0]!.replace(object.program("ananta_mux")); // the first program is the tc ingress one
     } catch (caught) {
       if (!(caught instanceof SystemError)) throw caught;
       this.#failure = `its eBPF programs cannot be replaced: ${caught.message}`;

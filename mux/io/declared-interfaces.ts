@@ -8,7 +8,7 @@ import type { Link } from "../../lib/linux/network/netlink-messages.js";
 import type { NetworkView } from "../../lib/linux/network/network-view.js";
 import type { BgpRouterConfig } from "../config.js";
 
-/** Link kinds that are listed only with a subnet. The others connect backends, and come and go by the hundred. */
+/** Link kinds that are listed only if they have a subnet. Without one they are backends' links, and short-lived. */
 const VIRTUAL_KINDS: ReadonlySet<string> = new Set(["veth", "tun", "netkit"]);
 
 export interface DeclaredInterface {

@@ -6,7 +6,7 @@
  */
 import type { MuxProgram } from "./mux-program.js";
 
-/** Maximum time in ms of each step, from the first packet that this process could have forwarded. */
+/** Maximum time in ms in each state above. The first one counts from the first packet left to the former filters. */
 const STEP_MS = 15_000;
 
 export class Deferral {
@@ -18,7 +18,7 @@ export class Deferral {
     this.#program = program;
   }
 
-  /** True while the former filters forward only the connections that they have. */
+  /** True while only segments of connections unknown to this process are left to the former process's filters. */
   get isOfUnknown(): boolean {
     return this.#what === "DEFERS_UNKNOWN";
   }

@@ -13,7 +13,7 @@ export const LASTING_PROGRAMS = { ingress: "ananta_last_in", egress: "ananta_las
 
 /** tc priority, after Ananta's other filters. An unusual number, since filters of one priority must be of one kind. */
 const PRIORITY = 161;
-/** The ingress handle records whether the qdisc was created for these filters, and must be deleted with them. */
+/** tc handles of the filters. `ingressOfOwnQdisc` marks a qdisc that was created for them, and is deleted with them. */
 const HANDLES = { egress: 0xa180, ingress: 0xa181, ingressOfOwnQdisc: 0xa182 };
 
 const filterAt = (link: number, direction: Direction, handle: number): TcHook =>
@@ -45,7 +45,7 @@ function attach(link: number, object: BpfObject): readonly TcHook[] {
     if (isNewQdisc) removeQdiscIfEmpty(link);
     throw caught;
   }
-  // A qdisc of the kind `ingress` takes filters for the egress, too, and runs them for packets that arrive.
+  // A qdisc of the kind `ingress` puts the egress filter on its ingress hook. If that has happened, remove the filter.
   return filterAt(link, "ingress", HANDLES.egress).removeFilter() ? [ingress] : [ingress, egress];
 }
 

@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 
 /**
- * Returns the number of processors that this server has, also those that are switched off. Hypervisors announce up to
- * hundreds of others that a virtual machine may get later. `folder` has the kernel's lists.
+ * Returns the number of CPUs present, offline ones included. Merely "possible" CPUs do not count: hypervisors announce
+ * up to hundreds of them for hot-plugging. `folder`: the sysfs folder with the kernel's CPU lists.
  */
 export function processorCount(folder = "/sys/devices/system/cpu"): number {
   const present = readFileSync(`${folder}/present`, "latin1"); // such as "0-7"

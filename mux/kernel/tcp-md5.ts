@@ -25,7 +25,7 @@ const MD5SIG_KEY_LENGTH_AT = 130;
 const MD5SIG_KEY_AT = 136;
 const MD5SIG_KEY_BYTES_MAX = 80;
 
-/** The highest TTL shows routers that check it (RFC 5082) that no segment was forwarded. */
+/** TTL of sent segments. It shows routers that check it (RFC 5082) that no segment was forwarded. */
 const NEIGHBOUR_TTL = 255;
 
 export interface TcpOptions {

@@ -19,7 +19,7 @@ const WATCHDOG = fileURLToPath(new URL("vip-watchdog.js", import.meta.url));
 /** Name of the interface that kernel routes point to. */
 export const VIP_INTERFACE = "ananta-vips";
 const FEED_MS = 250;
-/** The watchdog needs little memory: it has one file descriptor and one timer. */
+/** Node.js options that keep the watchdog's heap small: it has one file descriptor and one timer. */
 const WATCHDOG_OPTIONS = ["--max-old-space-size=16", "--max-semi-space-size=1"];
 
 const TUNSETIFF = 0x4004_54ca;
@@ -118,7 +118,7 @@ function openTun(name: string): number {
   }
 }
 
-/** Returns null if the only problem is a route that has been removed already. */
+/** Returns the problem in the error output of `ip`; null if it only failed to remove routes that were gone already. */
 function problemIn(errors: string): string | null {
   const lines = errors.split("\n").filter((line) => !/^Command failed|No such process/.test(line));
   return lines.length === 0 ? null : `ip route: ${lines.join("; ")}`;

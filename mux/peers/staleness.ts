@@ -38,8 +38,8 @@ export interface PeerStatus extends Progress {
 }
 
 /**
- * Time in ms for which a MUX may lag: thirty times what a change takes to reach all MUXes under load, and about as long
- * as the effects of a lost lease.
+ * Time in ms for which a MUX may lag behind a peer before it is stale: thirty times what a change takes to reach all
+ * MUXes under load, and about as long as a MUX takes to lose its lease and withdraw.
  */
 export const STALE_MS = 3_000;
 /** Age in ms at which a peer's status expires. Peers send one every 500 ms. */

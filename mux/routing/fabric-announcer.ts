@@ -8,7 +8,7 @@ import { encodeAnnouncement } from "../../lib/dataplane/fabric-frame.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
 import type { RouteAnnouncer, RouterSessionStatus, SelfTest } from "./route-announcer.js";
 
-/** Four announcements per hold time: three may be lost. */
+/** Interval of announcements in ms: four per hold time of the router, so three may be lost. */
 const ANNOUNCE_MS = 250;
 const HOLD_TIME_MS = 1_000;
 /**

@@ -32,7 +32,7 @@ const RETRY_MS = 1_000;
 export interface HeldAddress {
   readonly address: IpAddress;
   readonly interface: string;
-  /** Time in ms since 1970. */
+  /** Time at which this MUX acquired the address, in ms since 1970. */
   readonly sinceMs: number;
   readonly reason: string;
 }

@@ -18,12 +18,12 @@ const OVERLAP_MS = 2_000;
  * on the other side of a partition keeps answering until it is mute (unserved-vips.ts).
  */
 const TELL_AT_MS = [0, 250, 1_000, 2_000, 4_000, 7_000] as const;
-/** Pause in ms between rounds of probes (A1). After `CALM_ROUNDS` without a reply, the backends are likely dead. */
+/** Pause in ms between rounds of probes (A1). `CALM_PAUSE_MS` replaces it after `CALM_ROUNDS` without a reply. */
 const PAUSE_MS = 300;
 const CALM_PAUSE_MS = 3_000;
 const CALM_ROUNDS = 10;
 const ROUND_VIPS_MAX = 256;
-/** Consecutive answered rounds after which this MUX stops answering. In IPv6 an announcement looks like one answer. */
+/** Answered probe rounds in a row after which this MUX yields a VIP. One answer may be a mere IPv6 announcement. */
 const ANSWERS_MIN = 2;
 
 /** Answers neighbours for addresses, see lib/linux/network/address-responder.ts. */

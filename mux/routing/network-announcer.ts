@@ -45,7 +45,7 @@ export interface NetworkHooks {
 }
 
 export interface NetworkAnnouncerOptions extends NetworkHooks, PlanSettings, Omit<Layer2AnnouncerOptions, "moved"> {
-  /** Null with `routes.kind: layer2`. */
+  /** Announcer of the VIPs that are not on layer 2. Null with `routes.kind: layer2`. */
   readonly routed: RouteAnnouncer | null;
   readonly onMove: Pick<MoveCommand, "moved" | "warnings" | "stop"> | null;
 }
@@ -184,7 +184,7 @@ export class NetworkAnnouncer implements RouteAnnouncer {
     const kept = [...watched.vips()].flatMap(({ address, placement }) =>
       own.has(address) && placement?.places.every(({ mux }) => !others.includes(mux)) ? address : [],
     );
-    // Without announcing peers, this MUX has just started. `Membership` decides when it counts as alone.
+    // A MUX that has heard no announcing peer has just started. `Membership` decides when it counts as alone.
     if (kept.length === 0 || others.length === 0) this.withdraw();
     else this.announce(isEqual(kept, this.#vips) ? this.#vips : kept);
   }

@@ -24,12 +24,12 @@ export const CONTROL = 3;
 
 const MAGIC = new TextEncoder().encode("ananta path test");
 const [MARK_AT, SENDER_AT, NUMBER_AT, KIND_AT] = [16, 24, 28, 32];
-/** The odd length makes other packets of this size rare. */
+/** Length of the payload. It is odd, so that few other packets have the same size. */
 const PAYLOAD_BYTES = 33;
 const DATAGRAM_BYTES = UDP_HEADER_BYTES + PAYLOAD_BYTES;
 const IPV4_BYTES = IPV4_HEADER_BYTES + DATAGRAM_BYTES;
 const IPV6_BYTES = IPV6_HEADER_BYTES + DATAGRAM_BYTES;
-/** Enough to pass some routers, and low enough to end a packet in a loop soon. */
+/** TTL of test packets: enough to pass some routers, and low enough to end a routing loop soon. */
 const TTL = 16;
 
 export interface PathMessage {

@@ -59,7 +59,7 @@ export interface PathTestOptions {
 
 interface PathProblem {
   readonly text: string;
-  /** False: it concerns only some VIPs (T6). */
+  /** True if the fault is the MUX's; false if it concerns only some VIPs (T6). */
   readonly isOfMux: boolean;
 }
 
@@ -67,7 +67,7 @@ interface TestedVip {
   readonly vip: IpAddress;
   readonly number: number;
   hasArrived: boolean;
-  /** True from a round's packets until one of them arrives. */
+  /** True from the sending of a round's test packets to this VIP until one of them arrives. */
   isAwaited: boolean;
   missed: number;
   /** The VIP's counter of client packets, as of the last missed round. */

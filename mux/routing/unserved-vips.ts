@@ -13,7 +13,7 @@ import type { WatchedItems } from "../control/watched-items.js";
 import type { CutOff } from "../dataplane/effective-pools.js";
 import type { VipPlan } from "./vip-plan.js";
 
-/** Delay in ms before muting, unless `isInMinority`. Usually a server has died, and its clients need resets. */
+/** Delay in ms before muting a VIP (U2), unless `isInMinority`. Usually a backend died, whose clients need resets. */
 const GRACE_MS = 5_000;
 
 export class UnservedVips {

@@ -70,7 +70,7 @@ export interface VipView {
   readonly tenant: string;
   readonly address: string;
   readonly phase: string;
-  /** "tcp 80 -> demo-pool:8080" */
+  /** Rules as text, such as "tcp 80 -> demo-pool:8080". */
   readonly rules: readonly string[];
   readonly ownedRanges: number;
   readonly freeRanges: number;
@@ -177,7 +177,7 @@ export class ManagerApi {
     return (await this.#change(session, snat.register, request, DEFAULT_LIMITS)).incarnation;
   }
 
-  /** Requests ports, beginning at endpoint `first`. */
+  /** Requests SNAT ports. `limits.first` is the index of the Manager endpoint that is asked first. */
   async allocate(
     session: Session,
     wanted: {

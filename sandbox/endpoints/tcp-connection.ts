@@ -101,7 +101,7 @@ export const NO_BYTES = new Uint8Array(0);
 export const distance = (a: number, b: number): number => (a - b) | 0;
 export const plus = (seq: number, bytes: number): number => (seq + bytes) >>> 0;
 
-/** RFC 6298 sets `rtoMinMs` to 1 s, but the stall after one lost packet would then mask the time of a failover. */
+/** Default settings. RFC 6298 asks for an `rtoMinMs` of 1 s, but one lost packet would then mask a failover's time. */
 export const TCP_SETTINGS: TcpSettings = { ownMss: MSS_BYTES, rtoMinMs: 200 };
 
 /** Length in sequence space: SYN and FIN count one each. */

@@ -12,7 +12,7 @@ import { CERTIFICATE_FILES } from "../../lib/tls/settings.js";
 import type { SitePlan } from "../site.js";
 
 const TRUST_DOMAIN = "embedded";
-/** The site is for trials, and nobody renews its certificates. */
+/** Validity of the certificates in days. The site is for trials, and nobody renews them. */
 const DAYS = 3_650;
 
 /** Processes that get certificates. */

@@ -19,7 +19,7 @@ import { byNumber } from "../order.js";
 import type { BackendPoolSpec } from "../../../lib/objects/backend-pool.js";
 import type { PoolObject, VipObject } from "../objects.js";
 
-/** Member sets that MUXes use once the pool's newest spec is released to them, and now. Agents need both first. */
+/** Returns the serving members by the pool's pending spec and by its active one. Agents need both before MUXes do. */
 export function servingSets(sources: ItemSources, pool: PoolObject): readonly MemberTable[] {
   const setOf = (spec: BackendPoolSpec): MemberTable => {
     const item = poolItem(sources, pool, spec);
@@ -33,8 +33,8 @@ export function servingSets(sources: ItemSources, pool: PoolObject): readonly Me
 }
 
 /**
- * DIPs whose hosts get the rows of `tableItems`. A change of health can give any member slots, and MUXes do not wait
- * for its host then. Without the tables, that host would let its backend reset the connections of the others.
+ * DIPs whose hosts get the rows of `tableItems`. A change of health can give Maglev slots to any member, and MUXes do
+ * not wait for its host. Without these rows, that host would let its backend reset other members' connections.
  */
 export function tableReaders(
   sources: ItemSources & { readonly tables: TableReadings },
@@ -68,7 +68,7 @@ export function tableItems(
   if (items.length === 0) return [];
   for (const { revision, capacity, members } of tables.tablesOf(poolId))
     items.push({ kind: "table", poolId, revision, maxMembers: capacity, members });
-  // The flows of a member that is down in such a pool are reset, so hosts need not forward segments to it.
+  // With `tcpOnDown: reset`, the flows of a member that is down are reset, so hosts need not forward segments to it.
   const skipsDown = sources.featureLevel >= LEVEL_OF.memberFacts && spec.tcpOnDown === "reset" && !isShared;
   const down = isShared || skipsDown ? downMembers(sources, pool) : null;
   const carriers = groupBy(
@@ -80,7 +80,7 @@ export function tableItems(
     const { locator } = dip;
     if (locator === null || (skipsDown && down?.has(dipId) === true)) continue;
     const limit = memberOf(pool, spec, dip)?.maxConnections || undefined;
-    // A carrier without a share gets a SYN only from a MUX with an older table. It gets 1: absent means unlimited.
+    // A carrier with no share of the limit gets 1, as absent means unlimited. Only outdated MUXes send it SYNs.
     const maxConnections =
       limit && dip.member ? connectionShares(carriers.get(dip.member.dipId) ?? [], limit).get(dipId) || 1 : limit;
     items.push({
@@ -94,7 +94,7 @@ export function tableItems(
   return items;
 }
 
-/** True if an owner has the locator of another owner, of a member, or of a former member that drains. */
+/** True if a slot's owner shares its locator with another owner, a member, or a former member that drains. */
 function sharesLocator(
   { dips, tables, drains }: ItemSources & { readonly tables: TableReadings },
   { poolId }: PoolObject,

@@ -10,12 +10,12 @@ import { itemBytes } from "./item-bytes.js";
 
 /** Maximum encoded bytes of one part: a few milliseconds of work here, and some more at the receiver. */
 const PART_BYTES = 100_000;
-/** Minimum cost of an item in bytes: a shorter one needs as much work. */
+/** Minimum number of bytes that an item counts towards `PART_BYTES`: shorter items are no less work. */
 const ITEM_BYTES_MIN = 50;
 
 /**
- * Cost of an item in bytes. A MUX must build a Maglev table for a pool: 100 slots per member, a hundred times the work
- * of a port range.
+ * Number of bytes that an item counts towards `PART_BYTES`. A pool counts at least `ITEM_BYTES_MIN` for each possible
+ * member, because a MUX must build its Maglev table with 100 slots per member.
  */
 const costOf = (item: MuxItem | HostItem): number =>
   Math.max(itemBytes(item), ITEM_BYTES_MIN * (item.kind === "pool" ? 1 + item.maxMembers : 1));
@@ -23,7 +23,7 @@ const costOf = (item: MuxItem | HostItem): number =>
 interface CapturedItems<Item> {
   readonly index: LogIndex;
   readonly keyOf: (item: Item) => string;
-  /** Groups with any number of items, which do not change. */
+  /** The view's items, in groups of any size. Later changes of the view do not affect them. */
   readonly groups: Iterator<Iterable<Item>, void>;
   /** Called when all items were returned. */
   readonly counted?: (digest: Digest) => void;

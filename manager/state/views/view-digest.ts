@@ -60,9 +60,7 @@ export class ViewDigest<Item extends MuxItem | HostItem> {
     return this.#digest;
   }
 
-  /**
-   * Begins a pass over all current items. Returns null when none is necessary. Of several passes the last one counts.
-   */
+  /** Begins a pass over all items, and returns its token; null: none is needed. A new pass cancels earlier ones. */
   beginCount(): object | null {
     if (this.known() !== null) return null;
     const count = {};
@@ -76,7 +74,7 @@ export class ViewDigest<Item extends MuxItem | HostItem> {
     this.#digest = xorDigests(this.#digest, digest);
   }
 
-  /** The next request reads all items. */
+  /** Discards the digest, so that the next request computes it from all items. */
   forget(): void {
     this.#restart(null);
     this.#isStale = true;

@@ -29,8 +29,8 @@ const WARMING = 1;
 const AVOIDED = 2;
 
 /**
- * The count that a host reports is some ms old, and includes short connections of other MUXes. In a busy pool, each
- * report therefore corrects only this fraction of a difference of up to `NOISE_MAX` connections.
+ * Fraction of a difference of up to `NOISE_MAX` connections that one report of a host corrects for a busy member. The
+ * reported count is noisy: it is some ms old, and includes short connections of other MUXes.
  */
 const CORRECTION_GAIN = 1 / 8;
 const NOISE_MAX = 4;
@@ -166,8 +166,8 @@ export class MemberLoads {
   // ---- pools ----
 
   /**
-   * Updates weights and slow start after a pool has been added or changed. Calls `moveClients` while both the former
-   * and the new members accept flows, because the kernel sends a sticky client by the hash if its member does not.
+   * Updates weights and slow start of a new or changed pool. `moveClients` runs while both former and new members
+   * accept flows, because the kernel ignores a stick table entry whose member accepts none.
    */
   putPool(pool: Pool, members: MemberTable, moveClients: () => void): void {
     const { poolId } = pool;

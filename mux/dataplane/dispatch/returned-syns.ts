@@ -168,7 +168,7 @@ export class ReturnedSyns {
     const { rules, loads } = this.#parts.tables;
     const pool = rules.pool(rule);
     const { slots, members } = pool;
-    // Another carrier of a backend that has failed comes last, because the fault is mostly the backend's.
+    // Other carriers of a backend that was already tried come last: usually the backend is at fault, not its carrier.
     const isNew = (member: number): boolean => ![...tried.keys()].some((other) => pool.isSameMember(member, other));
     const hasNew = pool.carried.size > 0 && members.some(isNew);
     const ruleBit = rules.ruleBits[rule]!;

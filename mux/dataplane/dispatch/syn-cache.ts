@@ -72,7 +72,7 @@ export class SynCache {
     words[at + RECORD.is_rival] = Number(isRival);
   }
 
-  /** Returns the flow's half-open rival if it is not at `member`, else null. Only once: the caller stores it. */
+  /** Returns the flow's half-open rival unless it is at `member`, else null. Clears its rival mark. */
   takeRival(tableHash: number, member: number): Rival | null {
     const words = this.#words;
     const at = this.#find(tableHash);

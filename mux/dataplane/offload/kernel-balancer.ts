@@ -48,10 +48,10 @@ interface StoredPool {
   uses: number;
   /** False for a pool that does not exist, or for which there was no room when it was added. */
   hasTable: boolean;
-  /** Index and size of its part of `maglev`. */
+  /** Start index and length of the pool's Maglev table in the shared array `maglev`. */
   first: number;
   size: number;
-  /** `DISPATCHES`, `COUNTS` and `STICKS`. Its rules have copies, so that offloaded flows need not read the pool. */
+  /** `DISPATCHES`, `COUNTS` and `STICKS`. Copied to the pool's rules, so offloaded flows need not read the pool. */
   flags: number;
   readonly rules: Set<StoredRule>;
 }
@@ -67,7 +67,7 @@ export class KernelBalancer {
   readonly #rules = new Map<string, StoredRule>();
   readonly #freePools: number[] = [];
   #poolEnd = 0;
-  /** Free parts of `maglev`: their beginnings by size, and sizes by end. A size is a prime, or a power of two. */
+  /** Free parts of `maglev`: start indexes by size, and sizes by end index. A size is a prime or a power of two. */
   readonly #freeParts = new Map<number, Set<number>>();
   readonly #freeBefore = new Map<number, number>();
   #partEnd = 0;

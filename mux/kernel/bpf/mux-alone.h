@@ -19,7 +19,7 @@ struct holder {
   bool exists, may_be_open, has_successor, was_returned;
 };
 
-// `state`: of the flow's entry, if it has one.
+// Returns the earlier flow with this five-tuple, from its entry or its pending flow. `state`: `state_of` the entry.
 static __always_inline struct holder holder_of(const struct flow *flow, bool has_entry, __u64 state) {
   struct pending_flow pending = {};
   bool is_pending = find_pending(flow, &pending);

@@ -26,7 +26,7 @@
 #include "mux-floods.h"
 #include "mux-sticky.h"
 
-// This and `is_capturing` are false without the process (`is_alone`), which does all FastPath redirects and captures.
+// True if the source is a VIP. False if `is_alone`, like `is_capturing`: FastPath and captures need the process.
 static __always_inline bool is_from_vip(const struct flow *flow, bool is_alone) {
   return rarely(find_vip(flow->source)) && !is_alone;
 }
@@ -101,7 +101,7 @@ static __always_inline struct decision bind(const struct flow *flow, __s32 open_
   return (struct decision){backend.dip, BEGINS, pick.tag, {pick.member, backend.generation}};
 }
 
-// True if the flow's client sticks to another member than `member`. The next segment would go to that other one.
+// True if the stick table has another member than `member` for this client, and would send its next segment there.
 static __always_inline bool bypasses_sticky(const struct flow *flow, __s32 member) {
   const struct pool *pool = pool_of(flow);
   __s32 sticky = pool ? sticky_member(flow->slot_hash, pool->id) : ABSENT;
@@ -124,7 +124,7 @@ static __always_inline bool would_move(const struct flow *flow, const struct for
   return former->dip >= 0 && differs && (decision.dip < 0 || !may_move(flow, former->marks));
 }
 
-// Decides about a packet that its entry alone cannot forward. If `former` is a constant, clang removes most of this.
+// Decides about a packet off the hot path, given where its flow went before. A constant `former` removes most code.
 static __always_inline struct decision choose_after(const struct former *former, const struct flow *flow,
                                                     struct vip *vip, bool is_alone) {
   bool is_syn = is_first(flow), is_of_rule = flow->kind == RULE_PORT;

@@ -14,8 +14,8 @@
 
 enum rank { READY, WARMING, AVOIDED };
 
-// State of a search through the candidates. `seen`: the last distinct members. It is kept in a map because the verifier
-// does not track values there, and so checks the loops in few steps.
+// State of a search through a slot's candidates. `seen`: the last distinct members. The struct lives in a map, where
+// the verifier does not track values and so checks the loops in few steps.
 struct search {
   __u32 hash, rule_bit, counts;
   __s32 seen[CANDIDATES_MAX - 1], best;
@@ -104,7 +104,7 @@ static __always_inline struct cached_syn *find_cached_syn(__u32 table_hash) {
   return cached && cached->table_hash == table_hash && cached->stage != FREE ? cached : 0;
 }
 
-// True for the half-open rival of a flow with another table hash. The entry may be the only state of that handshake.
+// True if `cached` holds another flow's half-open rival (`syn-cache.ts`), which may be that handshake's only state.
 static __always_inline bool is_other_rival(const struct cached_syn *cached, __u32 table_hash) {
   return cached && cached->stage == HALF_OPEN && cached->is_rival && cached->table_hash != table_hash;
 }

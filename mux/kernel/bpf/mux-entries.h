@@ -43,7 +43,7 @@ static __always_inline __u32 first_match(__u64 matches) {
   return ((matches & -matches) >> 7) * 0x0001020304050607 >> 56;
 }
 
-// Returns 0 if there is no such group or entry.
+// Returns the entry at `index` of the group; 0: there is no such group or entry.
 static __always_inline struct flow_entry *entry_in(struct flow_group *group, __u64 index) {
   asm volatile("" : "+r"(index)); // else clang may bounds-check a copy, which the verifier rejects
   return usually(group) && usually(index < ENTRIES_IN_GROUP) ? &group->entries[index] : 0;

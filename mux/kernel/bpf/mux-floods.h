@@ -15,8 +15,8 @@
 #define REST_MS 4000            // TCP repeats a SYN after 1 s and after 3 s
 #define FLOOD_SAMPLE_ONE_IN 256 // a power of two
 
-// What a new flow adds to the backlog. All queues share one table of pending flows, so a MUX with several queues allows
-// each only half the rate.
+// Returns what a new flow adds to the backlog. With several queues it is doubled, which halves the rate that each queue
+// allows, because all queues share one table of pending flows.
 static __always_inline __u32 cost_of_flow(void) { return queue_mask ? 2 : 1; }
 
 static __always_inline __u32 less(__u32 value, __u32 part) { return value > part ? value - part : 0; }

@@ -9,7 +9,8 @@
 #define UNSEEN (-4) // a look-up result like ABSENT and UNSURE: the flow has no entry and is not pending
 #define MARKS (CLOSED | HANDED_OVER | HAS_SUCCESSOR)
 
-// `dip`: index in `dips`; or UNSEEN; or ABSENT, if the flow may begin anew; or UNSURE. `marks`: the entry's MARKS.
+// Where a flow's earlier packets went. `dip`: index in `dips`, UNSEEN, UNSURE, or ABSENT if the flow may begin anew.
+// `marks`: the entry's MARKS.
 struct former {
   __s32 dip;
   struct binding binding;
@@ -43,7 +44,7 @@ static __always_inline bool yield_to(const struct cached_syn *rival, const struc
   return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to);
 }
 
-// Returns UNSURE for a stale entry, which may need a reply, and for one that may move to a newer connection's member.
+// Reads `former` from an entry. `dip` is UNSURE if the entry is stale, or a newer handshake is at another member.
 static __always_inline struct former former_of_entry(const struct flow *flow, struct flow_entry *entry) {
   const struct cached_syn *cached = cached_syn_of(flow);
   bool has_rival = cached && cached->member != (entry->member & MEMBER_BITS) && !yield_to(cached, flow, entry);
@@ -56,7 +57,7 @@ static __always_inline struct former former_of_entry(const struct flow *flow, st
   return (struct former){dip, binding, state & MARKS, stays};
 }
 
-// A SYN replaces a closed pending flow after REPORT_MS, when the report of that flow counts as lost.
+// Reads `former` from the pending flow. A SYN replaces a closed one after REPORT_MS, when its report counts as lost.
 static __always_inline struct former former_of_pending(const struct flow *flow) {
   struct pending_flow pending = {};
   if (!find_pending(flow, &pending)) return (struct former){UNSEEN};

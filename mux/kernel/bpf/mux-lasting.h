@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0-only
 //
-// Each tc program of a MUX is detached when its process ends. A *lasting* twin runs after it and stays attached
-// (`lasting-filters.ts`). The twin handles the packets that the first program has not seen, so it takes over at once.
+// A MUX's regular tc programs are detached when its process ends. Each has a *lasting* copy, which runs after it and
+// stays attached (`lasting-filters.ts`). The copy handles packets that the regular program has not marked as seen.
 //
 // A CPU runs all programs of a hook on one packet before the next, so one per-CPU marker for each hook suffices. The
-// marker is the packet's length, because a stale one remains if other software consumes the packet or no twin exists.
+// marker is the packet's length, not a flag, so that one left uncleared rarely matches a later packet.
 #pragma once
 #include "mux.h"
 
@@ -16,7 +16,7 @@ struct passed {
 };
 PER_PROCESSOR(passed, struct passed);
 
-// Returns `action`. If the packet continues to the twin, marks it as seen, so that the twin skips it.
+// Returns `action`. If the packet continues to the lasting program, marks it as seen, for `is_skipped`.
 static __always_inline int track_passed(const struct __sk_buff *skb, enum hook hook, int action) {
   struct passed *last = action == TC_ACT_UNSPEC ? only_value(&passed) : 0;
   if (last) last->bytes[hook] = skb->len;
@@ -29,7 +29,7 @@ static __always_inline bool has_expired(void) {
   return !shared.alive;
 }
 
-// True if the twin must skip the packet: the first program has seen it, or the tables have expired.
+// True if a lasting program must skip the packet: the regular tc program has seen it, or the tables have expired.
 static __always_inline bool is_skipped(const struct __sk_buff *skb, enum hook hook) {
   struct passed *last = only_value(&passed);
   if (!last) return false;

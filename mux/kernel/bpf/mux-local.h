@@ -37,7 +37,7 @@ static __always_inline bool is_to_vip(struct __sk_buff *skb) {
 static __always_inline int hairpin(struct __sk_buff *skb) {
   if (skb->vlan_present) return TC_ACT_UNSPEC;
   // A frame received on this interface could loop. It is hairpinned only if the server has routed it to a VIP, as
-  // kube-proxy does with a remote pod's reply to an egress address. The MUX consumes those, and each round costs TTL.
+  // kube-proxy does with a remote pod's reply to an egress address. The MUX consumes such frames, and TTL ends loops.
   bool has_arrived = skb->ingress_ifindex == skb->ifindex;
   struct {
     __u16 to[3], from[3], type;

@@ -31,8 +31,8 @@ struct held_key {
   struct address vip;
   __u32 interface;
 };
-// `claimed`: value of `shared.alive` at the last announcement of another server. `asker`, `asked_at`: a request since
-// then that the program has left to that server.
+// A VIP that this MUX answers for. `claimed`: value of `shared.alive` when another server last announced the VIP.
+// `asker`, `asked_at`: sender and time of a later request that the program has left to that server.
 struct held_vip {
   struct mac mac, asker;
   __u32 claimed, asked_at;
@@ -66,7 +66,7 @@ static __always_inline bool is_same_mac(const struct mac *a, const struct mac *b
   return !((a->half[0] ^ b->half[0]) | (a->half[1] ^ b->half[1]) | (a->half[2] ^ b->half[2]));
 }
 
-// True if the sender of the remembered request asks again. Remembers this request if that one is too old.
+// True if `asker` repeats the request stored in `held`. If the stored request is too old, stores this one instead.
 static __always_inline bool is_repeated(struct held_vip *held, const struct mac *asker) {
   __u32 now = bpf_ktime_get_coarse_ns() >> 20, waited = now - held->asked_at;
   if (waited <= REPEATED_UNTIL) return waited >= REPEATED_FROM && is_same_mac(asker, &held->asker);

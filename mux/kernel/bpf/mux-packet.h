@@ -109,9 +109,9 @@ static __always_inline struct inner read_packet(const void *ip, const void *end,
   return usually(inner.bytes <= available) ? inner : (struct inner){};
 }
 
-// True if the checksum field has only the pseudo header's sum: a virtual NIC has offloaded the rest to no hardware. XDP
-// does not report this state. `sum` is then a multiple of 0xffff, and only those give a small product with
-// INVERSE_OF_FFFF, which saves a division.
+// True if the checksum field has only the pseudo header's sum, because the sender left the rest to a virtual NIC's
+// checksum offload. XDP does not report this state. `sum` is then a multiple of 0xffff, and only such multiples give a
+// product below 2^32 with INVERSE_OF_FFFF, which saves a division.
 static __always_inline bool is_unfinished(const struct flow *flow, struct inner inner) {
   __u64 sum = flow->protocol + inner.bytes - ip_header_bytes(flow->family == 6) + bpf_ntohs(~inner.checksum);
   for (int at = flow->family == 4 ? 3 : 0; at < 4; at++)

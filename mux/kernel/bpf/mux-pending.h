@@ -27,7 +27,7 @@ static __always_inline struct pending_bucket *pending_bucket_at(__u32 table_hash
   return record_at(&pending_buckets, table_hash & pending_bucket_mask);
 }
 
-// Returns 0 if the array is too short.
+// Returns the word with the tags of the hash's bucket; 0: the array has not grown that far.
 static __always_inline __s32 *pending_tags_at(__u32 table_hash) {
   __u32 at = table_hash & pending_bucket_mask;
   struct two_words *both = record_at(&pending_tags, at / 2);

@@ -25,7 +25,7 @@ static __always_inline bool is_foreign_tunnel(struct __sk_buff *skb, const struc
   if (!read_ip(skb, IN_PLACE, ETH_HLEN + ip->bytes, family == 6, &inner)) return true;
   struct address to = inner.destination;
   if ((family == 4 && is_message_address(to.word[3])) || is_listed_vip(&to)) return false;
-  // Peers also relay for VIPs that this MUX does not announce. Without the BPF tables, only RELAY_ID identifies those.
+  // Peers also relay packets to VIPs that are not in `listed`. Without the VIP table, only RELAY_ID identifies them.
   if (!shared.balances) return !has_relay_mark(ip);
   struct host_address vip = in_host_order(to.word);
   return !search_vip(vip.first, vip.last);

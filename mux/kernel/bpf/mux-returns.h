@@ -23,7 +23,7 @@ struct return_tunnel {
   bool is_ipv6, is_udp;
 };
 
-// Returns 0 if the member has no host.
+// Returns the `dips` record of a member; 0: the member has no host.
 static __always_inline const struct dip *dip_of_member(__s32 member) {
   return record_at(&dips, backend_of(member, IPPROTO_TCP).dip);
 }

@@ -7,7 +7,7 @@
 
 static __always_inline __u32 sticky_word(__u32 member, __u32 tag) { return 1u << 31 | (tag & 0x1ff) << 22 | member; }
 
-// Returns the member in a `sticky_word` if it still has that tag and accepts new flows of the pool, and else ABSENT.
+// Returns the member in a `sticky_word`; ABSENT if its backend tag has changed, or it takes no new flows of the pool.
 __noinline int member_of_client(__u32 word, __u32 pool_id) {
   __u32 member = word & MEMBER_BITS;
   const struct load *load = load_of(member);

@@ -6,7 +6,7 @@ import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
 import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
 
 const TAP = "ananta-mux";
-/** Enough for a GSO packet of 64 KiB in small segments. */
+/** Capacity of the batch for the segments of one GSO packet: enough for 64 KiB in small segments. */
 const SEGMENTS = { packets: 1_024, bytes: 1 << 19 };
 
 export class MuxTap {

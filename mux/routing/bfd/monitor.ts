@@ -4,7 +4,7 @@ import { Worker } from "node:worker_threads";
 import { STOP, type BfdNeighbour, type BfdEvent, type BfdThreadData } from "./messages.js";
 import { scavengeWithoutHelpers } from "./priority.js";
 
-/** Interval in ms. The thread assumes that this event loop hangs after 8 missing heartbeats. */
+/** Interval of heartbeats in ms. The thread assumes that this event loop hangs after 8 missing ones. */
 const HEARTBEAT_MS = 250;
 /** Maximum time in ms for sending the last packets at an orderly end. */
 const STOP_MS = 500;

@@ -16,7 +16,7 @@ import { asksForAuthentication, DIAGNOSTIC, encodeBfd, parseBfd, type BfdPacket,
 
 /** Minimum interval in ms of packets before the session is up (RFC 5880 §6.8.3). */
 const SLOW_MS = 1_000;
-/** A router that polls with every packet needs 27 answers a second at the shortest interval, 50 ms less jitter. */
+/** Rate limit of replies (F2). A router that polls with every packet needs 27 a second at 50 ms less jitter. */
 const REPLIES_PER_SECOND = 40;
 
 /**

@@ -89,7 +89,7 @@ export interface WantedRoutes {
 interface Live {
   readonly reader: MessageReader;
   readonly peer: PeerOpen;
-  /** Infinity: both ends have agreed on no hold time. */
+  /** Negotiated hold time in ms. Infinity: both ends have agreed on none. */
   readonly holdMs: number;
   readonly holdUntilMs: number;
   readonly keepaliveAtMs: number;
