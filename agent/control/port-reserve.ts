@@ -243,7 +243,7 @@ export class PortReserve {
     const { dipId, protocol, portsFree, waiting, groupId = 0 } = demand;
     const pausedUntilMs = account.requestPauses.get(groupId)?.untilMs ?? 0;
     const need = this.need(demand) + waiting;
-    if (portsFree >= need || nowMs < pausedUntilMs) return null; // (R3): at first no port is free
+    if (portsFree >= need || nowMs < pausedUntilMs) return null; // enough are free, or a refusal's pause runs (R2)
     const ports = Math.min(askMax, Math.ceil((2 * need - portsFree) / portsPerRange) * portsPerRange);
     return { kind: "allocate", dipId, protocol, ports, ...(groupId === 0 ? {} : { groupId }) };
   }

@@ -1,4 +1,4 @@
-/** Traffic counters of a host: total, by drop reason, by DIP slot, and by VIP and DIP. They only increase (D4). */
+/** Traffic counters of a host: total, by drop reason, by DIP slot, and by VIP and DIP. They only increase. */
 import type { DipId, VipId } from "../../lib/core/brands.js";
 import type { TrafficCounter } from "../../lib/dataplane/contract.js";
 import { DROP_REASONS } from "../../lib/dataplane/drop-reasons.js";
@@ -34,7 +34,7 @@ export class HostCounters {
   receivedBytes = 0;
   sentPackets = 0;
   sentBytes = 0;
-  /** Packets of flows without a NAT entry, which found no room in the table. */
+  /** Packets served without a NAT entry: the table was full, or the kernel did not log them. */
   untracked = 0;
   /** First packets that have found no free SNAT port. */
   snatMisses = 0;

@@ -55,8 +55,8 @@ export const parsePorts = (view: DataView, header: PacketHeader): number =>
 export const isLaterFragment = (fragment: number): boolean => (fragment & FRAGMENT_OFFSET_MASK) !== 0;
 
 /**
- * True for a SYN without ACK, even with FIN or RST, like `is_first` in `mux-packet.h`. `starts_tcp_flow` in `common.h`
- * excludes those two flags.
+ * True for a SYN without ACK, even with FIN or RST, like `is_first` in `mux-packet.h`. `starts_tcp_flow` in
+ * `common.h` excludes those two flags.
  */
 export const startsTcpFlow = ({ protocol, tcpFlags }: PacketHeader): boolean =>
   protocol === PROTOCOL_TCP && (tcpFlags & (TCP_SYN | TCP_ACK)) === TCP_SYN;

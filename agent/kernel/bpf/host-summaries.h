@@ -44,6 +44,7 @@ struct summary {
 };
 
 // The summaries, at the same index as their records in `log_packets`. The agent clears the cookies that it has read.
+// The map keeps the name that it had in release 0.4.0.
 SHARED_ARRAY(log_sequels, struct summary, LOG_SIZE);
 
 struct segment {

@@ -67,7 +67,7 @@ export const ALLOCATE_SNAT = defineCommand({
   fields: {
     ...REQUESTER,
     protocol: field.protocol,
-    /** Number of ports wanted, rounded up to ranges. Fewer may be granted, but at least one range. */
+    /** Number of ports wanted, rounded up to ranges. A grant has from one range up to the next power of two. */
     ports: field.integer(1, RANGES_PER_SPACE * PORTS_PER_RANGE),
     /** Id of a VIP in the wanted group (lib/core/destinations.ts). Absent: VIPs without destinations. */
     groupId: field.optional(field.count, LEVEL_OF.destinations),
