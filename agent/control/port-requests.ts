@@ -142,7 +142,7 @@ export class PortRequests {
 
   /** Sets the reserve sizes. Two replicas may differ, so only the active one is used. */
   reservesReceived(reserves: readonly ananta.v1.PortReserve[], stream: Stream): void {
-    if ((this.#options.streams.active ?? stream) === stream) this.#reserve.setStanding(reserves);
+    if ((this.#options.streams.active ?? stream) === stream) this.#reserve.setReserveSizes(reserves);
   }
 
   /** Sends waiting requests, because another stream may now be the first one (A2). */

@@ -23,7 +23,7 @@ import { BACKOFF, backoffMs } from "../../lib/core/retry.js";
 import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
 
 /** State of the ports of one DIP and protocol in the data plane. */
-export interface PortDemand {
+export interface ReserveDemand {
   readonly dipId: DipId;
   readonly protocol: PortProtocol;
   readonly portsOwned: number;
@@ -72,14 +72,14 @@ export interface ReservePolicy {
    */
   readonly burstPortsMax: number;
   /** Maximum number of ports in one request, so that a burst of one DIP does not empty a VIP. */
-  readonly askMax: number;
+  readonly requestPortsMax: number;
 }
 
 export const RESERVE_POLICY: Omit<ReservePolicy, "aheadMs"> = {
   basePorts: 16,
   portsPerRange: 8,
   burstPortsMax: 128,
-  askMax: 4_096,
+  requestPortsMax: 4_096,
 };
 
 /** Maximum random extension of a pause that the Managers have specified, as a fraction. */
@@ -131,7 +131,7 @@ export class PortReserve {
   }
 
   /** Replaces all reserve sizes. */
-  setStanding(reserves: readonly StandingReserve[]): void {
+  setReserveSizes(reserves: readonly StandingReserve[]): void {
     const standing = new Map<string, Map<number, number>>();
     for (const { dipId, protocol, ports, groupId = 0 } of reserves) {
       const key = name(dipId, protocol);
@@ -142,7 +142,7 @@ export class PortReserve {
   }
 
   /** Number of ports that should be free for the DIP. */
-  need(demand: PortDemand): number {
+  need(demand: ReserveDemand): number {
     const { basePorts, aheadMs, burstPortsMax } = this.#policy;
     const ahead = Math.ceil((demand.newFlowsPerSecond * aheadMs) / 1_000);
     const burst = Math.min(burstPortsMax, Math.ceil((demand.portsOwned - demand.portsFree) / 2));
@@ -156,7 +156,7 @@ export class PortReserve {
    * of the host.
    */
   step<Range extends IdleRange>(
-    demands: readonly PortDemand[],
+    demands: readonly ReserveDemand[],
     idle: readonly Range[],
     nowMs: number,
     recalled: readonly Range[] = [],
@@ -177,7 +177,7 @@ export class PortReserve {
   }
 
   /** Deletes the accounts of DIPs that are not in `present`, except those with an open request. */
-  #forgetAllBut(present: readonly Pick<PortDemand, "dipId" | "protocol">[]): void {
+  #forgetAllBut(present: readonly Pick<ReserveDemand, "dipId" | "protocol">[]): void {
     const names = new Set(present.map(({ dipId, protocol }) => name(dipId, protocol)));
     for (const [key, { open }] of this.#accounts) if (!open && !names.has(key)) this.#accounts.delete(key);
   }
@@ -238,18 +238,22 @@ export class PortReserve {
     }
   }
 
-  #request<Range extends IdleRange>(demand: PortDemand, account: Account, nowMs: number): ReserveAction<Range> | null {
-    const { portsPerRange, askMax } = this.#policy;
+  #request<Range extends IdleRange>(
+    demand: ReserveDemand,
+    account: Account,
+    nowMs: number,
+  ): ReserveAction<Range> | null {
+    const { portsPerRange, requestPortsMax } = this.#policy;
     const { dipId, protocol, portsFree, waiting, groupId = 0 } = demand;
     const pausedUntilMs = account.requestPauses.get(groupId)?.untilMs ?? 0;
     const need = this.need(demand) + waiting;
     if (portsFree >= need || nowMs < pausedUntilMs) return null; // enough are free, or a refusal's pause runs (R2)
-    const ports = Math.min(askMax, Math.ceil((2 * need - portsFree) / portsPerRange) * portsPerRange);
+    const ports = Math.min(requestPortsMax, Math.ceil((2 * need - portsFree) / portsPerRange) * portsPerRange);
     return { kind: "allocate", dipId, protocol, ports, ...(groupId === 0 ? {} : { groupId }) };
   }
 
   #release<Range extends IdleRange>(
-    demand: PortDemand,
+    demand: ReserveDemand,
     idle: readonly Range[],
     account: Account,
     nowMs: number,

@@ -1,6 +1,6 @@
 /** The first step of a pass: turns the Services' requests into frontends, each with the addresses to try. */
 import type { AddressPools } from "../translate/address-pools.js";
-import type { Choice } from "../translate/backends.js";
+import type { BackendChoice } from "../translate/backends.js";
 import type { Backends, FrontendInput } from "../translate/frontend.js";
 import { nodeBackends } from "../translate/node-backends.js";
 import type { Owner } from "../translate/owner.js";
@@ -18,7 +18,7 @@ export interface PassInput {
   readonly cluster: ClusterView;
   readonly site: SiteView;
   readonly pools: PoolStatuses;
-  readonly choiceOf: (service: Service) => Choice;
+  readonly choiceOf: (service: Service) => BackendChoice;
   readonly outboundOf: FrontendInput["outboundOf"];
   readonly releasedBy: Planning["releasedBy"];
   /** Returns the egress problem of the Service with this key. */
@@ -31,7 +31,7 @@ export interface Plan {
   /** Services by group, including those that the controller no longer serves. */
   readonly services: ReadonlyMap<string, readonly Service[]>;
   /** Kind of backends of each Service to serve, by its key. */
-  readonly choices: ReadonlyMap<string, Choice>;
+  readonly choices: ReadonlyMap<string, BackendChoice>;
   readonly families: readonly FamilyPlan[];
   readonly frontends: readonly PlannedFrontend[];
 }

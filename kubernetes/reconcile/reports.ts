@@ -1,7 +1,7 @@
 /** The last step of a pass: the status that each Service should have after the allocation. It writes nothing. */
 import { groupBy } from "../../lib/core/group-by.js";
 import { backendProblem } from "../translate/backend-problems.js";
-import type { Choice } from "../translate/backends.js";
+import type { BackendChoice } from "../translate/backends.js";
 import { noticesOf } from "../translate/notices.js";
 import { isShortName } from "../translate/owner.js";
 import type { Service } from "../translate/resources.js";
@@ -51,7 +51,7 @@ export function report(input: PassInput, plan: Plan, allocationOf: Allocations):
   );
 }
 
-function ofServed(pass: Pass, service: Service, choice: Choice): ServiceResult {
+function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceResult {
   const { cluster, site, pools, egressProblemOf } = pass.input;
   const own = service.families.flatMap((family) => pass.plan.families.filter((one) => one.family === family));
   const outcomes = own.map((one) => outcomeOf(site, one, pass.allocationOf, service));

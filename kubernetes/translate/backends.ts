@@ -17,7 +17,7 @@ export interface Cluster {
   isNodeAddress(address: string): boolean;
 }
 
-export interface Choice {
+export interface BackendChoice {
   readonly kind: BackendKind;
   /** Reason why the nodes are the DIPs of a Service that asks for its pods; null in all other cases. */
   readonly because: string | null;
@@ -25,7 +25,7 @@ export interface Choice {
 }
 
 /** `usual` applies to Services without the annotation `ananta/backends`. O(the Service's endpoints). */
-export function chooseBackends(cluster: Cluster, service: Service, usual: BackendKind): Choice {
+export function chooseBackends(cluster: Cluster, service: Service, usual: BackendKind): BackendChoice {
   const wanted = BACKEND_KINDS.find((kind) => kind === (service.backends ?? usual));
   const message = `${ANNOTATIONS.backends} is nodes or pods, not "${service.backends ?? ""}"`;
   const problem = wanted === undefined ? { reason: "InvalidBackends", message } : null;

@@ -1,6 +1,6 @@
 /** [pure] Events about a Service besides changes of its condition: settings without effect, and a changed address. */
 import { familyOf, parseIpAddress } from "../../lib/core/address.js";
-import type { Choice } from "./backends.js";
+import type { BackendChoice } from "./backends.js";
 import { type Notice, withoutEffect } from "./ignored-fields.js";
 import { formerAddress } from "./placement.js";
 import { ANNOTATIONS, type Service, unknownText } from "./resources.js";
@@ -8,7 +8,7 @@ import type { Report } from "./status.js";
 
 export function noticesOf(
   service: Service,
-  { because }: Choice,
+  { because }: BackendChoice,
   report: Report,
   site: { readonly hasStickyClients: boolean },
 ): Notice[] {

@@ -5,7 +5,7 @@
 import { type AddressFamily, parseIpAddress } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { listed } from "../../lib/core/listed.js";
-import type { Choice } from "./backends.js";
+import type { BackendChoice } from "./backends.js";
 import { readBalancing } from "./balancing.js";
 import { isSupported } from "./frontend.js";
 import type { Notice } from "./ignored-fields.js";
@@ -66,7 +66,7 @@ export const firstProblem = (problems: readonly (Problem | null)[]): Problem | n
 /** Builds a Service's status from `all`, one outcome per family in order. The problems in `others` rank last. */
 export function reportOf(
   service: Service,
-  choice: Choice,
+  choice: BackendChoice,
   all: readonly Outcome[],
   others: readonly (Problem | null)[],
 ): Report {

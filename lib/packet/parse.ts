@@ -55,7 +55,7 @@ export const parsePorts = (view: DataView, header: PacketHeader): number =>
 export const isLaterFragment = (fragment: number): boolean => (fragment & FRAGMENT_OFFSET_MASK) !== 0;
 
 /**
- * True for a SYN without ACK, even with FIN or RST, like `is_first` in `mux-packet.h`. `starts_tcp_flow` in
+ * True for a SYN without ACK, even with FIN or RST, like `begins_handshake` in `mux-packet.h`. `starts_tcp_flow` in
  * `common.h` excludes those two flags.
  */
 export const startsTcpFlow = ({ protocol, tcpFlags }: PacketHeader): boolean =>
@@ -87,5 +87,5 @@ export function parseIpPacket(view: DataView, offset: number, length: number, he
 }
 
 /** True for a TCP segment that its receiver acknowledges: it has data, or a FIN. */
-export const hasTcpData = ({ protocol, tcpFlags, payloadOffset, offset, totalBytes }: PacketHeader): boolean =>
+export const hasDataOrFin = ({ protocol, tcpFlags, payloadOffset, offset, totalBytes }: PacketHeader): boolean =>
   protocol === PROTOCOL_TCP && (payloadOffset < offset + totalBytes || (tcpFlags & TCP_FIN) !== 0);

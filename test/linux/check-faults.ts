@@ -2,7 +2,7 @@
 import { vi } from "vitest";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
-import { hasTcpData, parseIpPacket } from "../../lib/packet/parse.js";
+import { hasDataOrFin, parseIpPacket } from "../../lib/packet/parse.js";
 import { TCP_ACK, TCP_FIN, TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 import type { BareAgent } from "./bare-agent.js";
@@ -15,7 +15,7 @@ interface Rule {
 }
 
 const has = (flag: number) => (header: PacketHeader) => (header.tcpFlags & flag) !== 0;
-const hasPayload = (header: PacketHeader): boolean => hasTcpData(header) && !has(TCP_FIN)(header);
+const hasPayload = (header: PacketHeader): boolean => hasDataOrFin(header) && !has(TCP_FIN)(header);
 const lost = (from: Rule["from"], hits: Rule["hits"]): Rule => ({ from, hits, effect: "lost" });
 
 export const FAULTS = {

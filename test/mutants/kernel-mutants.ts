@@ -81,7 +81,7 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     name: "kernel-keeps-token-after-handshake",
     file: "agent/kernel/bpf/connections.h",
     program: "host",
-    find: "    if (pending->stage == HALF_OPEN) track_handshake(stats);\n",
+    find: "    if (pending->stage == HALF_OPEN) count_completed_handshake(stats);\n",
     replace: "",
     breaks: "connections that complete their handshake do not count as a flood",
     killers: ["test/linux/host-floods.test.ts"],

@@ -111,7 +111,7 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: FLOODS,
   }),
   inProgram("takes-busy-flow-for-flood", "mux-choose.h", {
-    find: "return is_flood_sample(flow->queue) && !is_first(flow);",
+    find: "return is_flood_sample(flow->queue) && !begins_handshake(flow);",
     replace: "return false;",
     breaks: "a busy flow of datagrams does not keep its VIP flooded",
     killers: FLOODS,

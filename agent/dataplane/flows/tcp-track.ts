@@ -30,7 +30,7 @@ import {
   TCP_SYN,
   TCP_WINDOW,
 } from "../../../lib/packet/tcp.js";
-import { hasTcpData } from "../../../lib/packet/parse.js";
+import { hasDataOrFin } from "../../../lib/packet/parse.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 import type { HostPacket } from "../host-packet.js";
 import { CLOSING, HALF_OPEN, HOLD_OWN, HOLD_REMOTE, HOLD_RESET, KEEPALIVE } from "./nat-queues.js";
@@ -248,7 +248,7 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
     trackFin(nat, entry, isFromBackend, end, hasAck && covers(ack, otherFin));
   }
   if (hasAck) trackAck(nat, entry, isFromBackend, ack);
-  moveOn(nat, entry, isFromBackend, segment, hasTcpData(inner), nowMs);
+  moveOn(nat, entry, isFromBackend, segment, hasDataOrFin(inner), nowMs);
 }
 
 /** Updates an entry and its history from the segments that have followed its last packet. */

@@ -23,7 +23,7 @@ import { type PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../../lib/packet/fault.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
-import { hasTcpData, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../../lib/packet/parse.js";
+import { hasDataOrFin, parseIpHeader, parseIpPacket, parsePorts, startsTcpFlow } from "../../../lib/packet/parse.js";
 import { TCP_ACKNOWLEDGEMENT, TCP_HEADER_BYTES, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import { innerLength, innerOffset, tunnelledFamily } from "../../../lib/packet/tunnel.js";
 import { NO_COUNTER } from "../counters.js";
@@ -205,7 +205,7 @@ export class Tracker {
     }
     const isFromPeer = origin === FROM_UNKNOWN && direct.isFromPeer(packet.entry, packet.outer, nowMs);
     if (origin === FROM_UNKNOWN && !isFromPeer) pinned.found(packet.entry); // by second chance
-    if (!isFromPeer && hasTcpData(inner)) direct.awaitPeer(packet.entry, nowMs);
+    if (!isFromPeer && hasDataOrFin(inner)) direct.awaitPeer(packet.entry, nowMs);
     if (inbound.attach(packet) !== CONTINUE) {
       packet.entry = NOT_FOUND;
       return;

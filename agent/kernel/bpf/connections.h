@@ -239,7 +239,7 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
   if (pending->stage != LOGGED) {
     struct endpoint_stats *stats = stats_of(endpoint);
     if (!stats) return false;
-    if (pending->stage == HALF_OPEN) track_handshake(stats);
+    if (pending->stage == HALF_OPEN) count_completed_handshake(stats);
     bool has_room = unread_packets(state) < LOG_FOR_NEW_FLOWS && !is_closing(meta->tcp_flags);
     if (pending->stage == HALF_OPEN || lacks_seat) {
       pending->stage = LOGGED;

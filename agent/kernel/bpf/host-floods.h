@@ -50,7 +50,7 @@ static __always_inline bool may_log_handshake(struct endpoint_stats *stats, __u3
   return take_token(&stats->handshakes_due, now * HANDSHAKES_RATE, HANDSHAKES_BURST);
 }
 
-static __always_inline void track_handshake(struct endpoint_stats *stats) {
+static __always_inline void count_completed_handshake(struct endpoint_stats *stats) {
   __sync_fetch_and_add(&stats->handshakes_due, -1);
 }
 

@@ -16,7 +16,7 @@
 
 #define LOG_FOR_NEW_FLOWS (LOG_SIZE / 2)
 #define LOG_FOR_OPEN_FLOWS (LOG_SIZE - 1024) // the rest is for packets that other processors are writing
-#define LOOK_SEEN 1000                       // the agent is late after this time (2^20 ns); an idle one pauses for less
+#define LATE_AFTER_TICKS 1000 // ticks of 2^20 ns after which the agent is late; an idle one pauses for less
 
 // A special value of `logged.interface`, like `FROM_WIRE`.
 #define FROM_SERVER 0xffffffff // this server itself has sent the packet
@@ -59,7 +59,7 @@ SHARED_ARRAY(overflow_state, struct overflow_state, 1);
 static __always_inline __u32 unread_packets(const struct log_state *state) { return state->written - state->read; }
 
 static __always_inline bool is_agent_late(const struct log_state *state, __u32 now) {
-  return now + LOOK_SEEN - state->alive > 2 * LOOK_SEEN; // `alive` may be slightly later than `now`
+  return now + LATE_AFTER_TICKS - state->alive > 2 * LATE_AFTER_TICKS; // `alive` may be slightly later than `now`
 }
 
 // Fills a record, except for its number.

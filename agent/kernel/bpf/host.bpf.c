@@ -81,7 +81,7 @@ static __noinline int send_answer(struct __sk_buff *skb, struct packet_meta *met
 }
 
 // Passes on a packet from the wire that the kernel does not translate.
-static __always_inline int leave(struct __sk_buff *skb, struct packet_meta *meta) {
+static __always_inline int pass_on(struct __sk_buff *skb, struct packet_meta *meta) {
   // A flow may outlast the agent that listed its VIP. Its packets then look like those of a foreign tunnel.
   if (is_foreign_tunnel(skb) && !(meta->has_key && find_flow(&meta->key))) return TC_ACT_UNSPEC;
   enum receiver receiver = receiver_of(skb);
@@ -99,7 +99,7 @@ static __always_inline int handle(struct __sk_buff *skb, enum side side) {
   enum verdict verdict = classify_all(skb, side, interface_of(skb), &meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (side != WIRE && verdict == RETURNED) return return_syn(skb, &meta, interface_of(skb));
-  if (verdict == FOR_AGENT) return side == WIRE ? leave(skb, &meta) : hand_over(skb, 0, interface_of(skb));
+  if (verdict == FOR_AGENT) return side == WIRE ? pass_on(skb, &meta) : hand_over(skb, 0, interface_of(skb));
   if (!is_for_kernel(verdict, &meta)) return TC_ACT_UNSPEC;
   if (side == WIRE && meta.record && meta.outer_bytes && lease_of(&meta) == ENDED_LEASE) return TC_ACT_SHOT;
   report(skb, &meta, side == WIRE ? FROM_WIRE : interface_of(skb));

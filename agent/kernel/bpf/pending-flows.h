@@ -60,7 +60,7 @@ static __always_inline bool is_of_tcp(const struct packet_meta *meta) {
 // weeks, so that a signed difference of the times would wrap. Another processor may have read the clock after `now`.
 static __always_inline bool is_recent(const struct pending_flow *pending, const struct log_state *state, __u32 now) {
   __u32 oldest = state->alive - PENDING_SEEN;
-  return pending->begun - oldest <= now + LOOK_SEEN - oldest;
+  return pending->begun - oldest <= now + LATE_AFTER_TICKS - oldest;
 }
 
 // True while the kernel translates the flow: while it is recent, and while the agent is late. An open UNLOGGED

@@ -17,7 +17,7 @@ import { roomIn, type TableRoom, tableRoom } from "./table-room.js";
 const EPHEMERAL_FIRST = rangeOfPort(32_768);
 
 /**
- * Grants about `need` ranges of one of the VIPs, or returns what is exhausted: the VIPs' ports ("stock"), or the MUXes'
+ * Grants about `rangesWanted` ranges of one of the VIPs, or returns what is exhausted: the VIPs' ports, or the MUXes'
  * SNAT tables ("table"). The epoch must be settled, and a MUX live.
  */
 export function grantRanges(
@@ -25,16 +25,16 @@ export function grantRanges(
   dip: DipRecord,
   vips: readonly OutboundVip[],
   protocol: SnatProtocol,
-  need: number,
-): readonly RangeBlock[] | "stock" | "table" {
+  rangesWanted: number,
+): readonly RangeBlock[] | "ports" | "table" {
   const { state } = context;
-  const room = tableRoom(state, dip.tenant, 2 * need);
+  const room = tableRoom(state, dip.tenant, 2 * rangesWanted);
   if (room.free < 1) return "table";
-  const choice = choose(context, vips, { dip: dip.dipId, protocol, need, room });
+  const choice = choose(context, vips, { dip: dip.dipId, protocol, rangesWanted, room });
   if (typeof choice === "string") return choice;
   const { space, most } = choice;
   const from = state.has("portReserve") ? EPHEMERAL_FIRST : undefined;
-  const blocks = state.snat.grant(space, dip.dipId, need, most, context.index, from);
+  const blocks = state.snat.grant(space, dip.dipId, rangesWanted, most, context.index, from);
   assert(blocks.length > 0, "a chosen VIP has a free range that the DIP may own");
   for (const block of blocks) state.projection.rangesGranted(block, dip);
   const granted = blocks.reduce((sum, { count }) => sum + count, 0);
@@ -52,7 +52,7 @@ interface Choice {
 interface Wanted {
   readonly dip: DipId;
   readonly protocol: 6 | 17;
-  readonly need: number;
+  readonly rangesWanted: number;
   readonly room: TableRoom;
 }
 
@@ -63,22 +63,22 @@ interface Wanted {
 function choose(
   context: ApplyContext,
   vips: readonly OutboundVip[],
-  { dip, protocol, need, room }: Wanted,
-): Choice | "stock" | "table" {
+  { dip, protocol, rangesWanted, room }: Wanted,
+): Choice | "ports" | "table" {
   let best: Choice | null = null;
   let hasStock = false;
   for (const vip of candidates(context, vips, dip)) {
     const space = spaceOf(context, vip, protocol);
     if (best !== null && space.freeCount <= best.space.freeCount) continue;
     const inStock = Math.min(
-      grantable(space, dip, 2 * need, newcomersAt(context.state.featureLevel)),
+      grantable(space, dip, 2 * rangesWanted, newcomersAt(context.state.featureLevel)),
       vip.maxRanges - space.ownedBy(dip),
     );
     const most = Math.min(inStock, roomIn(room, space, dip));
     hasStock ||= inStock > 0;
     if (most > 0) best = { vip, space, most };
   }
-  return best ?? (hasStock ? "table" : "stock");
+  return best ?? (hasStock ? "table" : "ports");
 }
 
 export const spaceOf = (context: ApplyContext, vip: OutboundVip, protocol: 6 | 17): PortSpace =>

@@ -76,8 +76,8 @@ export const ALLOCATE_SNAT = defineCommand({
     const { state } = context;
     const dip = requester(context, command);
     if ("ok" in dip) return dip;
-    const need = Math.ceil(command.ports / PORTS_PER_RANGE);
-    if (!(need >= 1 && need <= RANGES_PER_SPACE)) {
+    const rangesWanted = Math.ceil(command.ports / PORTS_PER_RANGE);
+    if (!(rangesWanted >= 1 && rangesWanted <= RANGES_PER_SPACE)) {
       return refuse(
         context,
         "INVALID_ARGUMENT",
@@ -103,9 +103,10 @@ export const ALLOCATE_SNAT = defineCommand({
     if (!state.epoch.isSettled) return refuseUnsettled(context);
     if (state.muxes.liveCount === 0)
       return refuse(context, "NO_LIVE_MUX", "no MUX is live, so none could deliver the replies");
-    const blocks = grantRanges(context, dip, vips, command.protocol, need);
+    const blocks = grantRanges(context, dip, vips, command.protocol, rangesWanted);
     if (blocks === "table") return refuseTable(context, dip);
-    if (blocks === "stock") return refuseStock(context, vips, dip, { protocol: command.protocol, need });
+    if (blocks === "ports")
+      return refuseForLackOfPorts(context, vips, dip, { protocol: command.protocol, rangesWanted });
     return succeed(context, { kind: "snat-allocated", blocks });
   },
 });
@@ -131,11 +132,11 @@ function refuseUnsettled(context: ApplyContext): CommandResult {
 }
 
 /** Error when nothing can be granted: the DIP has reached its limit, or all ports are in use. */
-function refuseStock(
+function refuseForLackOfPorts(
   context: ApplyContext,
   vips: readonly OutboundVip[],
   dip: DipRecord,
-  { protocol, need }: { readonly protocol: 6 | 17; readonly need: number },
+  { protocol, rangesWanted }: { readonly protocol: 6 | 17; readonly rangesWanted: number },
 ): CommandResult {
   const active = candidates(context, vips, dip.dipId).map((vip) => ({ vip, space: spaceOf(context, vip, protocol) }));
   const below = active.filter(({ vip, space }) => space.ownedBy(dip.dipId) < vip.maxRanges);
@@ -156,7 +157,7 @@ function refuseStock(
   for (const { vip, space } of below) {
     const owned = space.ownedBy(dip.dipId);
     const growth = hasReserve(context.state, dip) ? CLAIM_GROWTH * owned : 0;
-    const wanted = Math.min(Math.max(need, growth), vip.maxRanges - owned);
+    const wanted = Math.min(Math.max(rangesWanted, growth), vip.maxRanges - owned);
     const claim = claimRanges(context.state, { space, dip: dip.dipId, wanted }, context.nowMs);
     if (claim !== null && context.state.snat.recalls.surplusIn(space).length > 0)
       return refuseRecalling(context, dip, { vip, space, claim });

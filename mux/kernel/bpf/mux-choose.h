@@ -114,7 +114,7 @@ static __always_inline bool needs_state(const struct flow *flow, __s32 tag, __s3
   if (rarely(tag > 0 && (tag & TAG_FIELD_BITS) != TO_OWNER)) return true;
   if (rarely(has_flag(flow, STICKS)) && tag > 0 && bypasses_sticky(flow, member)) return true;
   if (rarely(has_flag(flow, IS_MOVED)) || rarely(shared.defers)) return true;
-  return is_flood_sample(flow->queue) && !is_first(flow);
+  return is_flood_sample(flow->queue) && !begins_handshake(flow);
 }
 
 // True if `decision` sends an existing flow to another DIP or member, and only the pipeline may move the flow (C3).
@@ -127,7 +127,7 @@ static __always_inline bool would_move(const struct flow *flow, const struct for
 // Decides about a packet off the hot path, given where its flow went before. A constant `former` removes most code.
 static __always_inline struct decision choose_after(const struct former *former, const struct flow *flow,
                                                     struct vip *vip, bool is_alone) {
-  bool is_syn = is_first(flow), is_of_rule = flow->kind == RULE_PORT;
+  bool is_syn = begins_handshake(flow), is_of_rule = flow->kind == RULE_PORT;
   bool is_connection = is_of_rule && flow->protocol == IPPROTO_TCP;
   bool may_go_alone = is_alone && is_of_rule && (is_syn || !is_connection);
   if (former->dip == UNSURE && !may_go_alone) return for_pipeline(); // (C3)
@@ -205,7 +205,7 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
   // Hot path: the flow is offloaded, and its entry names the member.
   struct flow_entry *entry = find_entry(flow);
   __u64 state = entry ? state_of(entry) : 0;
-  bool is_handed_over = state & HANDED_OVER && !is_first(flow);
+  bool is_handed_over = state & HANDED_OVER && !begins_handshake(flow);
   if (usually(is_handed_over)) {
     if (rarely(entry->seen != shared.now)) entry->seen = shared.now;
     flow->hash = entry->protocol_and_hash; // the tunnel needs only the low bits

@@ -38,7 +38,7 @@ static __always_inline bool is_settled(const struct flow *flow, __u32 member) {
 // Moves the entry to the member of a newer handshake if the packet completes that handshake. Returns true if it moved.
 static __always_inline bool yield_to(const struct cached_syn *rival, const struct flow *flow,
                                      struct flow_entry *entry) {
-  if (rival->stage != HALF_OPEN || flow->sequence != rival->sequence + 1 || is_first(flow)) return false;
+  if (rival->stage != HALF_OPEN || flow->sequence != rival->sequence + 1 || begins_handshake(flow)) return false;
   __u64 before = state_of(entry);
   struct binding to = {rival->member, rival->generation};
   return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to);
@@ -61,7 +61,7 @@ static __always_inline struct former former_of_entry(const struct flow *flow, st
 static __always_inline struct former former_of_pending(const struct flow *flow) {
   struct pending_flow pending = {};
   if (!find_pending(flow, &pending)) return (struct former){UNSEEN};
-  if (pending.member & IS_CLOSED && is_first(flow) && shared.now - pending.seen >= REPORT_MS)
+  if (pending.member & IS_CLOSED && begins_handshake(flow) && shared.now - pending.seen >= REPORT_MS)
     return (struct former){ABSENT};
   struct binding binding = binding_of(&pending);
   __s32 dip = binding.member == PINNED ? search_port(binding.generation, DIP_SLOT) : dip_of(binding, flow->protocol);

@@ -47,7 +47,7 @@ struct inner {
 };
 
 // True for a SYN without ACK.
-static __always_inline bool is_first(const struct flow *flow) {
+static __always_inline bool begins_handshake(const struct flow *flow) {
   return (flow->tcp_flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
 }
 

@@ -68,7 +68,7 @@ static __always_inline void mark_reopened(const struct flow *flow, struct flow_e
 // Counts a packet of a rule with least connections. `is_rival`: see `struct cached_syn`.
 __noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation, __u32 is_rival) {
   if (!flow) return 0;
-  if (is_first(flow))
+  if (begins_handshake(flow))
     count_syn((struct cached_syn){flow->table_hash, flow->sequence, member, generation, HALF_OPEN, is_rival});
   else
     count_segment(flow, member);

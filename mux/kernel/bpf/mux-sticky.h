@@ -43,5 +43,5 @@ static __always_inline struct pick stay_at(const struct flow *flow, const struct
 
 // True if the packet needs a backend tag, because a host cannot derive a sticky client's member from the hash.
 static __always_inline bool names_dip(const struct flow *flow) {
-  return rarely(has_flag(flow, STICKS)) && (flow->protocol == IPPROTO_UDP || is_first(flow));
+  return rarely(has_flag(flow, STICKS)) && (flow->protocol == IPPROTO_UDP || begins_handshake(flow));
 }

@@ -1,12 +1,17 @@
 import { describe, expect, it } from "vitest";
-import { PortReserve, RESERVE_POLICY, type IdleRange, type PortDemand } from "../../../agent/control/port-reserve.js";
+import {
+  PortReserve,
+  RESERVE_POLICY,
+  type IdleRange,
+  type ReserveDemand,
+} from "../../../agent/control/port-reserve.js";
 import { OpenRequests } from "../../../agent/control/open-requests.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import { createRandom } from "../../../lib/core/random.js";
 
 const dip = 1 as DipId;
 const reserve = () => new PortReserve({ ...RESERVE_POLICY, aheadMs: 4_000 }, createRandom(1));
-const demand = (portsFree: number, newFlowsPerSecond = 0, waiting = 0, used = 0): PortDemand => ({
+const demand = (portsFree: number, newFlowsPerSecond = 0, waiting = 0, used = 0): ReserveDemand => ({
   dipId: dip,
   protocol: 6,
   portsOwned: portsFree + used,
@@ -36,16 +41,16 @@ describe("the reserve of one DIP", () => {
 
   it("releases nothing of a new DIP before it has heard the size of its reserve", () => {
     const policy = reserve();
-    policy.setStanding([]);
+    policy.setReserveSizes([]);
     expect(policy.step([demand(512)], idle(100), 0)).toEqual([]);
-    policy.setStanding([]);
+    policy.setReserveSizes([]);
     expect(policy.step([demand(512)], idle(100), 0)).toMatchObject([{ kind: "release" }]);
   });
 
   it("keeps between half and all of its standing reserve free", () => {
     const action = (portsFree: number) => {
       const policy = reserve();
-      policy.setStanding([{ dipId: dip, protocol: 6, ports: 512 }]);
+      policy.setReserveSizes([{ dipId: dip, protocol: 6, ports: 512 }]);
       return policy.step([demand(portsFree)], idle(100), 0)[0];
     };
     expect([action(256), action(512)]).toEqual([undefined, undefined]);
@@ -78,7 +83,7 @@ describe("the reserve of one DIP", () => {
 
   it("separates protocols and DIPs", () => {
     const policy = reserve();
-    const others: PortDemand[] = [demand(0), { ...demand(0), protocol: 17 }, { ...demand(0), dipId: 2 as DipId }];
+    const others: ReserveDemand[] = [demand(0), { ...demand(0), protocol: 17 }, { ...demand(0), dipId: 2 as DipId }];
     expect(policy.step(others, [], 0)).toHaveLength(3);
   });
 
@@ -116,7 +121,7 @@ describe("the reserve of one DIP", () => {
   });
 
   it("returns unused ranges only while twice its need stays free", () => {
-    const released = (given: PortDemand, ranges: number): number => {
+    const released = (given: ReserveDemand, ranges: number): number => {
       const [action] = reserve().step([given], idle(ranges), 0);
       return action?.kind === "release" ? action.ranges.length : 0;
     };

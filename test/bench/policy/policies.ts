@@ -11,7 +11,7 @@ import {
   PortReserve,
   RESERVE_POLICY,
   type IdleRange,
-  type PortDemand,
+  type ReserveDemand,
   type ReserveAction,
 } from "../../../agent/control/port-reserve.js";
 import { AGENT_TIMINGS } from "../../../agent/config.js";
@@ -45,7 +45,7 @@ export function createPolicy(name: PolicyName, random: Random): PortPolicy {
 }
 
 /** Returns the number of ports to request now; 0: none. */
-type Asks = (demand: PortDemand, nowMs: number) => number;
+type Asks = (demand: ReserveDemand, nowMs: number) => number;
 
 function onDemand(): Asks {
   const asked = new Map<DipId, { readonly atMs: number; readonly ports: number }>();
@@ -71,7 +71,7 @@ class AskingPolicy implements PortPolicy {
   }
 
   step<Range extends IdleRange>(
-    demands: readonly PortDemand[],
+    demands: readonly ReserveDemand[],
     _idle: readonly Range[],
     nowMs: number,
   ): readonly ReserveAction<Range>[] {
