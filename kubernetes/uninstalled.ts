@@ -7,7 +7,7 @@ import { CONFLICT, hasStatus, type KubernetesApi, NOT_FOUND } from "./api/api.js
 import type { Resource } from "./api/reflector.js";
 import { EGRESS_ADDRESSES, type RawEgressAddress, readEgressAddress } from "./egress/resources.js";
 import type { Condition } from "./translate/resources.js";
-import { conditionType } from "./translate/status.js";
+import { conditionType, detailType } from "./translate/status.js";
 
 const UNINSTALLED = { status: "False", reason: "Uninstalled", message: "Ananta has been removed from the cluster" };
 /** Number of requests at a time. */
@@ -30,9 +30,10 @@ export async function markUninstalled(api: KubernetesApi, loadBalancerClass: str
   const mark = async (path: string, type: string, { metadata, status }: WithConditions): Promise<boolean> => {
     const before = status?.conditions ?? [];
     if (!before.some((one) => one.type === type && one.reason !== UNINSTALLED.reason)) return false;
-    const conditions = before.map((one) =>
-      one.type === type ? { ...one, ...UNINSTALLED, lastTransitionTime: now } : one,
-    );
+    // SharingKeyChanged stays, because the next installation needs it.
+    const conditions = before
+      .filter((one) => one.type !== detailType(conditionType(loadBalancerClass), "NoBgpSession"))
+      .map((one) => (one.type === type ? { ...one, ...UNINSTALLED, lastTransitionTime: now } : one));
     try {
       const { resourceVersion } = metadata;
       await api.request("PATCH", `${path}/status`, { metadata: { resourceVersion }, status: { conditions } });

@@ -69,7 +69,10 @@ const keyOfObject = (object: ApiObject): string => keyOf(kindOf(object), object.
 /** Returns the reason why clients cannot reach a Vip even if the MUXes have it, or null. */
 function networkProblemOf({ status }: EditableObject): Problem | null {
   const conditions = status?.conditions ?? [];
-  const lacksSession = conditions.some(({ reason }) => reason === "NoBgpSession");
+  // Managers of release 0.4.0 name a missing session with a pool's routers only in the message of CannotAnnounce.
+  const lacksSession = conditions.some(
+    ({ reason, message }) => reason === "NoBgpSession" || message.includes("has no BGP session for it with "),
+  );
   for (const { reason, message } of conditions) {
     if (["CannotAnnounce", "NoBgpSession"].includes(reason)) return { reason, message, lacksSession };
     if (reason === "NoReturnPath") return { reason, message };

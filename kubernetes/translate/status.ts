@@ -54,7 +54,7 @@ export const conditionType = (loadBalancerClass: string): string => `${loadBalan
 export const conditionOf = (service: Service, type: string): Condition | null =>
   service.conditions.find((condition) => condition.type === type) ?? null;
 
-const detailType = (readyType: string, detail: string): string => readyType.replace(/Ready$/, detail);
+export const detailType = (readyType: string, detail: string): string => readyType.replace(/Ready$/, detail);
 
 export const hasDetail = (service: Service, loadBalancerClass: string, detail: Detail): boolean =>
   conditionOf(service, detailType(conditionType(loadBalancerClass), detail)) !== null;

@@ -1,13 +1,14 @@
 /** The condition and Events of a Service, also in clusters whose nodes differ from the usual ones. */
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import type { Resource } from "../../kubernetes/api/reflector.js";
 import { NodeHealthCheck } from "../../kubernetes/reconcile/node-health-check.js";
-import type { EditableObject } from "../../lib/client/index.js";
-import type { Port } from "../../lib/core/brands.js";
+import { markUninstalled } from "../../kubernetes/uninstalled.js";
+import { type EditableObject, ObjectClient } from "../../lib/client/object-client.js";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { ALL_ROUTED } from "../../lib/dataplane/placement.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import { A, answering, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
-import { NODES, service } from "./resources.js";
+import { NODES, service, SERVICES } from "./resources.js";
 import { createService, NODE_ADDRESSES, Scene } from "./scene.js";
 
 let scene: Scene;
@@ -35,12 +36,15 @@ test.each(["nodes", "pods"])("with %s as DIPs, a Service is ready only while a c
   expect(said()).toBe("NoEndpoints: no ready endpoint has the target of port 80");
 });
 
+const [ROUTER, VIP] = ["10.0.0.1" as IpAddress, "203.0.113.10" as IpAddress];
+
 /** Declares for the site's MUX what one with BGP would. */
-async function setSessions(state: "up" | "down"): Promise<void> {
+async function setSessions(state: "up" | "down", address = ALL_ROUTED.ipv4): Promise<void> {
   const { pipeline, state: site } = scene.site.managers.running[0]!;
   const { name, bootId } = site.muxes()[0]!;
-  const faults = state === "up" ? [] : [{ address: ALL_ROUTED.ipv4, cause: "router" as const }];
-  const command = { kind: "declare-networks", name, bootId, routes: "bgp", interfaces: [], faults } as const;
+  const faults = state === "up" ? [] : [{ address, cause: "router" as const }];
+  const interfaces = [{ name: "eth0", addresses: ["10.0.0.2/24"], routers: [ROUTER] }];
+  const command = { kind: "declare-networks", name, bootId, routes: "bgp", interfaces, faults } as const;
   pipeline.submit({ submitted: { origin: null, command }, deadlineAtMs: Infinity, reply: () => undefined });
   await scene.site.advance(3_000);
 }
@@ -62,6 +66,45 @@ test("a Service follows the BGP sessions from its first status on, and names oth
   await scene.site.advance(30_000);
   expect(said()).toMatch(/^NoNodes/);
 });
+
+/** Removes from each listing the condition that Managers of release 0.4.0 lack. */
+function hideSessionCondition(): void {
+  const list = Reflect.get(ObjectClient.prototype, "list");
+  const spy = vi.spyOn(ObjectClient.prototype, "list");
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementation(async function (this: ObjectClient, ...request) {
+    return (await list.apply(this, request)).map((one) => {
+      const conditions = one.status?.conditions.filter(({ type }) => type !== "BgpSession") ?? [];
+      return one.status ? { ...one, status: { ...one.status, conditions } } : one;
+    });
+  });
+}
+
+test.each(["this release", "0.4.0"])(
+  "with Managers of %s, ananta/NoBgpSession follows the session",
+  async (release) => {
+    scene = await startWithPods("named routers");
+    if (release === "0.4.0") hideSessionCondition();
+    const reasons = () => scene.service("web")!.conditions.map(({ type, reason }) => `${type} ${reason}`);
+    const lacking = ["ananta/Ready CannotAnnounce", "ananta/NoBgpSession NoBgpSession"];
+    const addressPool = { addresses: [VIP], announce: { routers: [ROUTER] } };
+    await setSessions("down", VIP);
+    await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool }]));
+    await scene.create(WEB);
+    await setSessions("down", VIP);
+    expect(reasons()).toEqual(lacking);
+    await setSessions("up");
+    expect(reasons()).toEqual(["ananta/Ready InForce"]);
+    await setSessions("down", VIP);
+    expect(reasons()).toEqual(lacking);
+
+    await scene.stopController();
+    const guest = { type: "ananta/SharingKeyChanged", status: "True", reason: "SharingKeyChanged", message: "" };
+    scene.api.patch(`${SERVICES}/web`, { status: { conditions: [...scene.service("web")!.conditions, guest] } });
+    await scene.run(markUninstalled(scene.api.client(scene.site.world.env("hook").clock), "ananta", "now"));
+    expect(reasons()).toEqual(["ananta/Ready Uninstalled", "ananta/SharingKeyChanged SharingKeyChanged"]);
+  },
+);
 
 test("a notice is posted when the API server takes Events again", async () => {
   scene = await Scene.start("lost notice");
