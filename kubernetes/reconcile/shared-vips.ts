@@ -10,7 +10,8 @@
  * 1. `claimantsOf` finds the rights of the Services that have an address in their status, which may have been copied.
  * 2. `currentFrontends` gives each address to one sharing key, and each group to one address. A Service that loses
  *    there because it has changed its key is a *guest*: it is still served, and asks for another address.
- * 3. `chooseTargets` finds a frontend for guests, new Services, and those that request another address or pool.
+ * 3. `chooseTargets` finds a frontend for guests, new Services, and groups whose oldest Service requests another
+ *    address or pool. The others follow it, unless one of them requests something else.
  */
 import { groupBy } from "../../lib/core/group-by.js";
 import { admits, poolOf } from "../translate/address-pools.js";
@@ -83,7 +84,7 @@ interface Claimant {
 /** Returns the assignments by the key of the Service. */
 export function assignAddresses(input: SharingInput): ReadonlyMap<string, Assignment> {
   const { family } = input;
-  const services = input.services.toSorted((a, b) => (`${a.createdAt} ${a.key}` < `${b.createdAt} ${b.key}` ? -1 : 1));
+  const services = input.services.toSorted(byAge);
   const vipAt = new Map(input.vips.map((vip) => [vip.address, vip]));
   const claimants = [...groupBy(services, (service) => formerAddress(service, family))].flatMap(([address, all]) =>
     address === undefined ? [] : claimantsOf(input, address, all, vipAt.get(address)),
@@ -131,7 +132,8 @@ function claimantsOf(input: SharingInput, address: string, all: readonly Service
       isServed,
       isAdmitted,
       wasSharing,
-      hasNewKey: wasSharing && (wasGuest(service) || !hasKey(service)),
+      // A Service may be a guest only in the other family, so the Vip's key decides if it has one.
+      hasNewKey: wasSharing && (!hasKey(service) || (wasGuest(service) && !vip?.sharingId)),
       mayOwn: wasSharing || (isAdmitted && (vip === undefined ? isServed : hasKey(service))),
       acceptsAddress: !("reason" in request) && accepts(request),
     };
@@ -154,12 +156,18 @@ function currentFrontends(input: SharingInput, claimants: readonly Claimant[]): 
   const addresses = new Map<string, string>();
   const isAtGroup = ({ group, address }: Claimant): boolean => (addresses.get(group) ?? address) === address;
   const hasOwnersKey = ({ service, address }: Claimant): boolean => mayShare(service, owners.get(address) ?? service);
-  const byRight = ranked(claimants, ({ hasNewKey, mayOwn, vip, isServed, acceptsAddress, group }) => [
+  const oldestFirst = claimants.toSorted((a, b) => byAge(a.service, b.service));
+  const members = groupBy(
+    ranked(oldestFirst, (one) => [!one.hasNewKey, one.isServed]),
+    ({ group }) => group,
+  );
+  const byRight = ranked(claimants, ({ service, address, hasNewKey, mayOwn, vip, isServed, group }) => [
     !hasNewKey,
     mayOwn && vip !== undefined,
     isServed,
+    // The statuses of a group that moves are written one after the other, so its oldest Service shows the direction.
+    !conflictWith(input, vip ?? { address, addressPool: "" }, members.get(group)?.[0]?.service ?? service),
     group === vip?.group,
-    acceptsAddress, // the statuses of a group that moves are written one after the other
   ]);
   for (const one of byRight) {
     if (!isAtGroup(one) || (one.wasSharing && !hasOwnersKey(one))) continue;
@@ -195,7 +203,9 @@ function sharersOf(input: SharingInput, all: readonly Claimant[], staying: reado
   const owner = staying.find(({ group }) => group === vip?.group) ?? staying[0];
   // A Vip with only guests gets no key, because it would then look like the address of that key.
   const labelled = owner?.service ?? { ...first, sharingKey: null, optionalSharingKey: null };
-  const requester = { ...labelled, ingress: first.ingress, ...(!owner?.acceptsAddress && NO_REQUEST) };
+  // The Vip keeps its pool during a request for another address: nothing else may show the pool of its address.
+  const unchanged = { addresses: [], addressPool: vip?.addressPool || null };
+  const requester = { ...labelled, ingress: first.ingress, ...(!owner?.acceptsAddress && unchanged) };
   const placement = placeFor(input, requester, vip ? [vip] : []);
   return { ...placement, address, addressPool: vip?.addressPool ?? "", labelled, vip, present, joining: [] };
 }
@@ -246,15 +256,29 @@ function chooseTargets(input: SharingInput, services: readonly Service[], curren
     const others = all.filter((service) => !settled.some((one) => one.service === service));
     const [first] = settled;
     const sharers = first && current.frontends.get(first.service);
-    // The Services of a group may follow the others to their address, but none is moved by another one's request.
+    const present = settled.map(({ service }) => service);
     const asking = settled.filter((one) => !one.acceptsAddress).map(({ service }) => service);
-    const requests = new Set(settled.map(({ service }) => JSON.stringify(requestOf(service, family))));
-    if (requests.size === 1) send(asking);
-    else for (const service of asking) targets.set(service, disagreement(input, service, first?.address ?? ""));
+    const speaker = first?.acceptsAddress === false ? speakerOf(input, present) : undefined;
+    const target = speaker && find(speaker, present);
+    // With a port conflict the move may fail for those that ask, and the others would then have moved in vain.
+    if (target && "present" in target) send(hasRoom(target, present) ? present : asking, target);
+    else for (const one of asking) targets.set(one, target ?? disagreement(input, one, first?.address ?? ""));
     if (sharers === undefined || "present" in sharers) send(others, sharers);
     else for (const service of others) targets.set(service, sharers);
   }
   return targets;
+}
+
+/** Returns the Service whose request fulfils those of all others, which is the most specific one. */
+const speakerOf = (input: SharingInput, group: readonly Service[]): Service | undefined =>
+  group.find((service) => {
+    const request = requestOf(service, input.family);
+    return !("reason" in request) && group.every((other) => conflictWith(input, request, other) === null);
+  });
+
+function hasRoom({ present, joining }: Sharers, group: readonly Service[]): boolean {
+  const taken = new Set([...present, ...joining].flatMap(portsOf));
+  return !group.flatMap(portsOf).some((port) => taken.has(port));
 }
 
 const isAt = (sharers: Sharers, { address }: Request): boolean => address !== "" && address === sharers.address;
@@ -272,22 +296,20 @@ function mayJoin(input: SharingInput, sharers: Sharers, request: Request, group:
   }
   // Any address will do, so the group does not wait for one that the Managers may refuse.
   const isAvailable = sharers.vip !== undefined || sharers.address === "";
-  const taken = new Set(all.flatMap(portsOf));
-  const hasRoom = !group.flatMap(portsOf).some((port) => taken.has(port));
-  return isAvailable && hasRoom && agreeIn("namespace") && agreeIn("addressPool");
+  return isAvailable && hasRoom(sharers, group) && agreeIn("namespace") && agreeIn("addressPool");
 }
 
-function conflictWith(input: SharingInput, sharers: Sharers, service: Service): Problem | null {
+function conflictWith(input: SharingInput, offer: Request, service: Service): Problem | null {
   const request = requestOf(service, input.family);
-  return "reason" in request || !fulfils(sharers, request, input)
-    ? disagreement(input, service, sharers.address)
-    : null;
+  return "reason" in request || !fulfils(offer, request, input) ? disagreement(input, service, offer.address) : null;
 }
 
 function disagreement({ family }: SharingInput, service: Service, address: string): Problem {
   const request = requestOf(service, family);
-  const message = `the Services with its sharing key share ${address || "an address"}, and do not all request the same`;
-  return "reason" in request ? request : { reason: "SharingConflict", message };
+  if ("reason" in request) return request;
+  const wanted = `${request.address || "an address"}${request.addressPool && ` of AddressPool ${request.addressPool}`}`;
+  const message = `the Services with its sharing key share ${address || "an address"}, and not all request ${wanted}`;
+  return { reason: "SharingConflict", message };
 }
 
 function takenBy({ pools }: SharingInput, owner: Service | undefined, address: string, service: Service): Problem {
@@ -306,7 +328,7 @@ export const sharedWithoutKey = (owner: Service, address: string): Problem => ({
   message: `Service ${owner.key} has ${address}, too; give both the same ananta/sharing-key`,
 });
 
-const NO_REQUEST = { addresses: [], addressPool: null };
+const byAge = (a: Service, b: Service): number => (`${a.createdAt} ${a.key}` < `${b.createdAt} ${b.key}` ? -1 : 1);
 
 const placeFor = (input: SharingInput, service: Service, stored: readonly StoredVip[]): Placement =>
   place(service, input.family, { ...input, stored, nameFor: (request) => vipNameOf(input, service, request) });

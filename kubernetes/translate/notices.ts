@@ -40,5 +40,6 @@ function changeTo(service: Service, text: string): readonly Notice[] {
   const address = parseIpAddress(text);
   const former = address && formerAddress(service, familyOf(address));
   if (!former || service.ingress.some(({ ip = "" }) => parseIpAddress(ip) === address)) return [];
-  return [{ reason: "AddressChanged", message: `${text} replaces ${former}, as the Service asks`, isWarning: true }];
+  const who = service.sharingKey === null ? "the Service" : "the Service or the oldest one with its sharing key";
+  return [{ reason: "AddressChanged", message: `${text} replaces ${former}, as ${who} asks`, isWarning: true }];
 }

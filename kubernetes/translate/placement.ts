@@ -12,7 +12,8 @@
  * (P5) If no address is free, a Service gets one that its own namespace has released and that is still in quarantine.
  * (P6) A Service gets another address than that in its status only if it asks for one. While its address cannot be
  *      served, it is not ready, and the address stays in its status. Removing or changing the sharing key of a shared
- *      address is a request for another address (`reconcile/shared-vips`).
+ *      address is a request for another address, and the oldest Service with Ananta's key also asks for those that
+ *      request nothing (`reconcile/shared-vips`).
  */
 import { type AddressFamily, familyOf, parseIpAddress } from "../../lib/core/address.js";
 import { type AddressPools, admits, automaticPools, poolOf } from "./address-pools.js";

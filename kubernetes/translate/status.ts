@@ -82,6 +82,8 @@ export function reportOf(
     ...(isSupported(each) ? {} : { error: "UnsupportedProtocol" }),
   }));
   const problems = [
+    // The next pass reads SharingConflict as a right to leave each taken address, so it must hold for all of them.
+    ...outcomes.map(({ use, problem }) => (use === "taken" && problem?.reason !== "SharingConflict" ? problem : null)),
     ...outcomes.map(({ problem }) => problem),
     requestProblem(service, further),
     protocolProblem(service),

@@ -213,13 +213,13 @@ test("a Service that the Managers refuse at a shared address keeps its own, and 
   expect(await served()).toEqual([`${FIRST} 53`, `${SECOND} 81`]);
 });
 
-test("Services with one key move when all of them request it", async () => {
+test("Services with one key move when the oldest one requests it too", async () => {
   await start();
   const key = { "ananta/sharing-key": "k" };
   await scene.create(onPort("a", 53, key), onPort("b", 80, key));
-  await annotate("a", { [ADDRESSES]: SECOND });
-  expect([scene.statusOf("a"), await served()]).toEqual([`SharingConflict ${FIRST}`, [`${FIRST} 53 80`]]);
   await annotate("b", { [ADDRESSES]: SECOND });
+  expect([scene.statusOf("b"), await served()]).toEqual([`SharingConflict ${FIRST}`, [`${FIRST} 53 80`]]);
+  await annotate("a", { [ADDRESSES]: SECOND });
   expect([scene.statusOf("a"), await served()]).toEqual([`InForce ${SECOND}`, [`${SECOND} 53 80`]]);
 });
 

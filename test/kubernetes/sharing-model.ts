@@ -39,6 +39,7 @@ export interface Observed extends Spec {
 }
 
 export interface State {
+  /** The oldest one first. */
   readonly services: readonly Observed[];
   /** Addresses of all Vips. */
   readonly vips: readonly string[];
@@ -83,6 +84,8 @@ export class Invariants {
   readonly #isSharedAcrossNamespaces: boolean;
   /** Services that have set, changed or dropped a key, and have not been ready since. That may ask for an address. */
   readonly #rekeyed = new Set<string>();
+  /** Services whose oldest peer has got the address that it requests, and that have not been ready since. */
+  readonly #following = new Set<string>();
 
   constructor(isSharedAcrossNamespaces: boolean) {
     this.#isSharedAcrossNamespaces = isSharedAcrossNamespaces;
@@ -92,18 +95,29 @@ export class Invariants {
   check(before: State, step: Step, after: State): readonly string[] {
     const found: string[] = [];
     const edits = editsOf(step);
+    const formerOf = ({ name }: Observed): string | null => {
+      const edit = edits.find((one) => one.name === name);
+      const source = edit?.kind === "create" ? edit.statusOf : name;
+      return before.services.find((one) => one.name === source)?.address ?? null;
+    };
     for (const now of after.services) {
       const expect = (holds: boolean, text: string): void => {
         if (!holds) found.push(`${now.name}: ${text}`);
       };
-      const edit = edits.find(({ name }) => name === now.name);
       const was = before.services.find(({ name }) => name === now.name);
-      const original = before.services.find(({ name }) => edit?.kind === "create" && name === edit.statusOf);
       if (was === undefined) this.#rekeyed.delete(now.name);
       if (was === undefined ? mustShare(now, now) : was.key !== now.key) this.#rekeyed.add(now.name);
 
-      const former = (was ?? original)?.address ?? null;
-      const hasAsked = now.request === null ? this.#rekeyed.has(now.name) : now.request === now.address;
+      const former = formerOf(now);
+      const peers = after.services.filter((one) => mustShare(now, one));
+      // The oldest Service at the former address leads. So does an older one that already has the requested address.
+      const isThere = (one: Observed) => one.request === now.address && formerOf(one) === now.address;
+      const oldest = peers.find((one) => formerOf(one) === former || isThere(one));
+      const isLed = oldest !== undefined && oldest.request === oldest.address && oldest.address !== former;
+      if (was === undefined) this.#following.delete(now.name);
+      if (isLed && oldest !== now) this.#following.add(now.name);
+      const follows = this.#following.has(now.name) && peers.some((one) => one !== now && one.address === now.address);
+      const hasAsked = now.request === null ? this.#rekeyed.has(now.name) || follows : now.request === now.address;
       if (former !== null && former !== now.address)
         expect(now.address !== null && hasAsked, "gets another address only if it asks for one");
       if (was !== undefined && isServed(was) && isEqual(was.ports, now.ports))
@@ -115,6 +129,7 @@ export class Invariants {
           if (other.address === now.address) expect(this.#mayShare(now, other), "shares only by its key");
           else expect(!mustShare(now, other), "has the address of the others with its key");
         this.#rekeyed.delete(now.name);
+        this.#following.delete(now.name);
       } else {
         expect(this.#hasObstacle(now, after), "is ready if it can be served");
         expect(isServed(now) || now.message.includes(now.address ?? ""), "names the address that is not served");
@@ -139,7 +154,10 @@ export class Invariants {
     const others = services.filter((one) => one !== service);
     const peers = others.filter((one) => mustShare(service, one));
     const wanted = service.request ?? peers.find(isReady)?.address ?? service.address;
-    const disagrees = (peer: Observed) => !isReady(peer) || peer.address !== wanted;
+    const isAlongside = (one: Observed) => mustShare(service, one) && one.address === service.address;
+    const leads = service.request !== null && isServed(service) && services.find(isAlongside) === service;
+    const follows = (peer: Observed) => leads && peer.request === null && isAlongside(peer) && isServed(peer);
+    const disagrees = (peer: Observed) => !follows(peer) && (!isReady(peer) || peer.address !== wanted);
     if (wanted === OUTSIDE_POOL || peers.some(disagrees)) return true;
     const isFull = vips.length === POOL.length;
     if (wanted === null) return isFull;
