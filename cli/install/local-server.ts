@@ -11,7 +11,7 @@ export interface LocalServer extends Disk, Network {
   readonly hostName: string;
   /** True if systemd is process 1. */
   readonly hasSystemd: boolean;
-  /** Rejects while another of these commands runs. The returned function, or the end of the process, ends the lock. */
+  /** Locks this server against other installing commands, or rejects. The result or the process's end unlocks it. */
   lock(): Promise<() => void>;
   /** Asks the user, and returns true for "yes". False without a terminal. */
   confirm(question: string): Promise<boolean>;

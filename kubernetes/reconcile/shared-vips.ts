@@ -55,7 +55,7 @@ export interface Sharers extends Request, Placement {
 export interface Assignment {
   /** The frontend of the address in the status, or the reason why the Service may not use that address. */
   readonly current: Sharers | Problem | undefined;
-  /** The frontend that it asks for, or the reason why there is none. Undefined: it asks for no other. */
+  /** The frontend that the Service asks for, or why it cannot have one. Undefined: it asks for none but `current`. */
   readonly target: Sharers | Problem | undefined;
   readonly isGuest: boolean;
 }

@@ -63,7 +63,8 @@ export class KeyWatch {
     const { generation, rotation } = state.servers;
     const { publicKey } = this.#ca.own;
     const own = rotation?.sealedKeys.find((one) => one.publicKey === publicKey);
-    if (own !== undefined) await this.#ca.switchTo(own.sealed); // else it joined later, with the new key
+    // No key is sealed for a Manager that joined after the CA's rotation: it got the new key when it joined.
+    if (own !== undefined) await this.#ca.switchTo(own.sealed);
     this.served(publicKey, this.#ca.generation);
     this.#switched = { generation, atMs: env.clock.nowMs() };
   }

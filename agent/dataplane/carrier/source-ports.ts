@@ -134,7 +134,7 @@ export class SourcePorts {
     return true;
   }
 
-  /** True if the kernel has logged a packet of the entry's flow with another source. */
+  /** True if `word`, a logged packet's source (see `sourceWord`), differs from the entry's. False for 0 (none). */
   hasOther(entry: number, word: number): boolean {
     const nat = this.#nat;
     const address = this.addressesOf(nat.dipSlot(entry))[indexOfSource(word)];

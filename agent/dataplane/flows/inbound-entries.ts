@@ -224,7 +224,10 @@ export class InboundEntries {
     return !isOwnAddress || !hasPorts(protocol) || inner.destinationPort > WELL_KNOWN_PORT_MAX;
   }
 
-  /** Returns false for a conflict. `udpQueue`: first queue of a flow that is not TCP. */
+  /**
+   * Creates the flow's NAT entry in `packet.entry`, which is `NOT_FOUND` for a reset or without room. Returns false if
+   * another flow keeps the same tuple at the backend. `udpQueue`: the queue in which a non-TCP entry starts.
+   */
   #create(packet: HostPacket, udpQueue: number, nowMs: number): boolean {
     const { nat, traffic } = this.#parts;
     const { flow } = packet;

@@ -42,7 +42,7 @@ export const QUEUE_PACKETS = 4_096;
 const PACKETS_PER_TURN = 2_048;
 /** Capacity of a receive batch. It has room for the longest packet. */
 const BATCH = { packets: 256, bytes: 1 << 19 };
-/** Offset in a frame of the packet's word of `PacketBatch.sources`: the last four bytes of the source MAC address. */
+/** Offset in a frame of the last four bytes of the source MAC address. They hold its `PacketBatch.sources` value. */
 const SOURCE_AT = VNET_BYTES + 8;
 
 /**

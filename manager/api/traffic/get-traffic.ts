@@ -121,7 +121,7 @@ class Report {
     };
   }
 
-  /** Adds each item of the hosts to the row of its service and key. */
+  /** Sums the traffic counts that the hosts reported in `list`, into one row per service and `keyOf` value. */
   #sum<Key>(list: "members" | "clients", keyOf: (flows: ananta.v1.CountedFlows) => Key): Map<Service, Map<Key, Row>> {
     const sums = new Map([...this.#scope.services.values()].map((service) => [service, new Map<Key, Row>()]));
     for (const { traffic } of this.#readings.counted)
