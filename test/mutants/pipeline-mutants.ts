@@ -138,8 +138,8 @@ export const PIPELINE_MUTANTS: readonly Mutant[] = [
   {
     name: "relayed-packet-is-relayed-again",
     file: "mux/dataplane/pipeline.ts",
-    find: "if (!isRelayed && this.#relay.takeCredit(now) && ",
-    replace: "if (this.#relay.takeCredit(now) && ",
+    find: "if (!isRelayed && this.relay.takeCredit(now) && ",
+    replace: "if (this.relay.takeCredit(now) && ",
     breaks: "a packet is relayed to another MUX at most once",
     killers: ["test/packet/fixtures/fixtures.test.ts"],
   },
