@@ -161,13 +161,18 @@ function currentFrontends(input: SharingInput, claimants: readonly Claimant[]): 
     ranked(oldestFirst, (one) => [!one.hasNewKey, one.isServed]),
     ({ group }) => group,
   );
-  const byRight = ranked(claimants, ({ service, address, hasNewKey, mayOwn, vip, isServed, group }) => [
-    !hasNewKey,
-    mayOwn && vip !== undefined,
-    isServed,
-    // The statuses of a group that moves are written one after the other, so its oldest Service shows the direction.
-    !conflictWith(input, vip ?? { address, addressPool: "" }, members.get(group)?.[0]?.service ?? service),
-    group === vip?.group,
+  // The statuses of a group that moves are written one after the other, so its oldest Service shows the direction.
+  const isLeftBehind = ({ group, vip, address }: Claimant): boolean => {
+    const all = (members.get(group) ?? []).map(({ service }) => service);
+    const conflict = all[0] && conflictWith(input, vip ?? { address, addressPool: "" }, all[0]);
+    return Boolean(conflict) && speakerOf(input, all) !== undefined;
+  };
+  const byRight = ranked(claimants, (one) => [
+    !one.hasNewKey,
+    one.mayOwn && one.vip !== undefined,
+    one.isServed,
+    !isLeftBehind(one),
+    one.group === one.vip?.group,
   ]);
   for (const one of byRight) {
     if (!isAtGroup(one) || (one.wasSharing && !hasOwnersKey(one))) continue;
@@ -260,9 +265,12 @@ function chooseTargets(input: SharingInput, services: readonly Service[], curren
     const asking = settled.filter((one) => !one.acceptsAddress).map(({ service }) => service);
     const speaker = first?.acceptsAddress === false ? speakerOf(input, present) : undefined;
     const target = speaker && find(speaker, present);
-    // With a port conflict the move may fail for those that ask, and the others would then have moved in vain.
-    if (target && "present" in target) send(hasRoom(target, present) ? present : asking, target);
-    else for (const one of asking) targets.set(one, target ?? disagreement(input, one, first?.address ?? ""));
+    const isFound = target !== undefined && "present" in target;
+    // A port conflict would split the group, and Services that request nothing would have moved in vain.
+    if (isFound && (asking.length === present.length || canMoveTogether(target, present))) send(present, target);
+    else
+      for (const one of asking)
+        targets.set(one, (!isFound && target) || disagreement(input, one, first?.address ?? ""));
     if (sharers === undefined || "present" in sharers) send(others, sharers);
     else for (const service of others) targets.set(service, sharers);
   }
@@ -279,6 +287,11 @@ const speakerOf = (input: SharingInput, group: readonly Service[]): Service | un
 function hasRoom({ present, joining }: Sharers, group: readonly Service[]): boolean {
   const taken = new Set([...present, ...joining].flatMap(portsOf));
   return !group.flatMap(portsOf).some((port) => taken.has(port));
+}
+
+function canMoveTogether(target: Sharers, group: readonly Service[]): boolean {
+  const ports = group.flatMap((service) => [...new Set(portsOf(service))]);
+  return hasRoom(target, group) && new Set(ports).size === ports.length;
 }
 
 const isAt = (sharers: Sharers, { address }: Request): boolean => address !== "" && address === sharers.address;

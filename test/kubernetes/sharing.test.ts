@@ -90,6 +90,29 @@ test("nobody follows the oldest Service to an address at which its port is taken
   expect([statuses("a", "b"), changes()]).toEqual([[`SharingConflict ${FIRST}`, `InForce ${FIRST}`], []]);
 });
 
+test.each([53, 81])("nobody follows two Services to an address at which port %i is taken", async (port) => {
+  await share();
+  await scene.create(onPort("host", port, { [METALLB]: "k", [ADDRESSES]: SECOND }));
+  for (const name of ["b", "a"]) await annotate(name, { [ADDRESSES]: SECOND });
+  expect([scene.statusOf("c"), changes()]).toEqual([`InForce ${FIRST}`, []]);
+  expect(scene.service("a")?.conditions[0]?.message).toContain(SECOND);
+});
+
+test("nobody follows a Service that wants the port of another one", async () => {
+  await share();
+  await scene.patch("a", { spec: { ports: [{ protocol: "TCP", port: 80 }] } });
+  await annotate("a", { [ADDRESSES]: SECOND });
+  expect([statuses("b", "c"), changes()]).toEqual([Array(2).fill(`InForce ${FIRST}`), []]);
+});
+
+test("an older Service that takes the key moves nobody against a request", async () => {
+  await start();
+  await scene.create(onPort("a", 53, { [METALLB]: "k", [ADDRESSES]: FIRST }));
+  await scene.create(onPort("b", 80, { ...KEY, [ADDRESSES]: SECOND }), onPort("c", 81, KEY));
+  await annotate("a", { [METALLB]: null, ...KEY });
+  expect([statuses("b", "c"), changes()]).toEqual([Array(2).fill(`InForce ${SECOND}`), []]);
+});
+
 test.each([{ [POOL]: "spaer" }, { [ADDRESSES]: "x" }])("the wrong request %j leaves the Vip as it is", async (typo) => {
   await start();
   await scene.create(onPort("a", 80, { [POOL]: "spare" }));
