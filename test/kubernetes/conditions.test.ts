@@ -6,6 +6,7 @@ import { markUninstalled } from "../../kubernetes/uninstalled.js";
 import { type EditableObject, ObjectClient } from "../../lib/client/object-client.js";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { ALL_ROUTED } from "../../lib/dataplane/placement.js";
+import { withFields } from "../../lib/rpc/message.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
 import { A, answering, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
 import { NODES, service, SERVICES } from "./resources.js";
@@ -75,7 +76,7 @@ function hideSessionCondition(): void {
   spy.mockImplementation(async function (this: ObjectClient, ...request) {
     return (await list.apply(this, request)).map((one) => {
       const conditions = one.status?.conditions.filter(({ type }) => type !== "BgpSession") ?? [];
-      return one.status ? { ...one, status: { ...one.status, conditions } } : one;
+      return one.status ? { ...one, status: withFields(one.status, { conditions }) } : one;
     });
   });
 }
