@@ -139,7 +139,7 @@ function claimantsOf(input: SharingInput, address: string, all: readonly Service
     };
   });
   if (claimants.some(({ mayOwn }) => mayOwn)) return claimants;
-  // Nobody has a right to the address, so the Managers decide whether it is free.
+  // No Service has a right to the address, so the Managers decide whether it is free.
   return vip ? claimantsOf(input, address, all) : claimants.map((one) => ({ ...one, mayOwn: one.isAdmitted }));
 }
 

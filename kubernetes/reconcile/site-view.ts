@@ -176,7 +176,7 @@ export class SiteView {
       if (foreign !== undefined) refused.set(attempt, `${foreign} exists, and lacks the labels of this cluster`);
     }
     const isChanged = (object: ApiObject) => this.#stored.get(keyOfObject(object))?.sent !== this.#textOf(object);
-    // Of two Vips with one address in a request, the Managers refuse the later one. That must not be the stored one.
+    // The Managers refuse the later of two Vips with one address in a request, so the stored Vip must come first.
     const isNew = ({ vipName }: Attempt): number => Number(this.vipNamed(vipName) === undefined);
     const others = await sendInBatches(
       attempts.filter((attempt) => !refused.has(attempt)).sort((a, b) => isNew(a) - isNew(b)),

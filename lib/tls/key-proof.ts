@@ -1,7 +1,7 @@
 /** Server keys, and the signatures that prove possession of a private key (`KeyProof` in servers.proto). */
 import { createHash, createPublicKey, generateKeyPairSync, type KeyObject, sign, verify } from "node:crypto";
 
-/** What a proof is valid for. `successor`: a CA's key signs the next CA's pin. `grant`: see `role-keys.ts`. */
+/** Purpose of a proof. `successor`: a CA's key signs the next CA's pin. `grant`: see `role-keys.ts`. */
 export type ProofPurpose = "join" | "renew" | "leave" | "credential" | "successor" | "grant" | "separate";
 
 export interface KeyProof {
