@@ -157,7 +157,7 @@ export class PortRequests {
     this.#granted = [];
     for (const grant of waiting) {
       if (comparePositions(grant.position, position) <= 0)
-        this.#reserve.granted(grant.dipId, grant.protocol, "allocate");
+        this.#reserve.succeeded(grant.dipId, grant.protocol, "allocate");
       else this.#granted.push(grant);
     }
     if (this.#granted.length < waiting.length) this.reserveNow();
@@ -227,7 +227,7 @@ export class PortRequests {
 
   #succeeded({ dipId, protocol, body }: OpenRequest, answer: ananta.v1.SnatAnswer): void {
     if (body.kind === "release") {
-      this.#reserve.granted(dipId, protocol, "release");
+      this.#reserve.succeeded(dipId, protocol, "release");
       this.#options.inForce.released(body.ranges, answer.index as LogIndex);
       return;
     }

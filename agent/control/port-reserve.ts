@@ -183,7 +183,7 @@ export class PortReserve {
   }
 
   /** Records that a request or release has succeeded, and resets its backoff. */
-  granted(dipId: DipId, protocol: PortProtocol, kind: RequestKind): void {
+  succeeded(dipId: DipId, protocol: PortProtocol, kind: RequestKind): void {
     const account = this.#account(dipId, protocol);
     account.open = false;
     account.resumes = 0;

@@ -37,7 +37,7 @@ export class HostCounters {
   /** Packets served without a NAT entry: the table was full, or the kernel did not log them. */
   untracked = 0;
   /** First packets that have found no free SNAT port. */
-  snatMisses = 0;
+  snatWaited = 0;
   readonly dipPackets: Float64Array;
   readonly dipBytes: Float64Array;
   /** Returns a test for the counters that this host still needs. Null: nothing has changed since the last call. */

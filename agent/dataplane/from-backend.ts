@@ -308,7 +308,7 @@ export class FromBackend {
   /** Passes the answer to a health check to the host itself. */
   #toHost(packet: HostPacket, out: PacketBatch): Verdict {
     if (this.#stages.sender.copy(packet, HOST_LINK, out) < 0) return DROP.output_full;
-    out.sources[out.count - 1] = packet.dipId;
+    out.tags[out.count - 1] = packet.dipId;
     return DONE;
   }
 }

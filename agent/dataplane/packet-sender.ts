@@ -50,7 +50,7 @@ export class PacketSender {
     out.copyIn(batch, offset, at, totalBytes);
     // Hash of the VIP, which selects the ingress NIC if the server itself is the backend (`agent/io/ingress-nics.ts`).
     if (link !== WIRE_LINK)
-      out.sources[out.count - 1] = mixWords(
+      out.tags[out.count - 1] = mixWords(
         inner.destination0,
         inner.destination1,
         inner.destination2,

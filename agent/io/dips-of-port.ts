@@ -72,7 +72,7 @@ export class DipsOfPort {
   link(batch: PacketBatch, first = 0): number {
     let unknown = 0;
     for (let index = first; index < batch.count; index++) {
-      const link = this.#dipOf(batch.view, batch.offsets[index]!, batch.sources[index]!); // index < count
+      const link = this.#dipOf(batch.view, batch.offsets[index]!, batch.tags[index]!); // index < count
       if (link === NO_LINK) unknown++;
       batch.links[index] = link;
     }

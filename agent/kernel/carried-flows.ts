@@ -21,7 +21,7 @@ import { copyOf, readAddress, sharedWords } from "./host-programs.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 
 const { flow: FLOW, pending_flow: PENDING, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
-const { WITH_AGENT, TAKEN, UNLOGGED } = HOST_BPF.enums.stage;
+const { WITH_AGENT, OUTBOUND, UNLOGGED } = HOST_BPF.enums.stage;
 /** Value of `pending_flow.closed` after both sides have closed the connection. */
 const BOTH_CLOSED = 3;
 /** Time in ms for which a new pending flow keeps its source: its log record may be unread, or a reply may come. */
@@ -109,7 +109,7 @@ export class CarriedFlows implements KernelSources {
     const ageMs = this.#ageMs();
     const isOpen = protocol === PROTOCOL_TCP && entry.getUint8(PENDING.closed) !== BOTH_CLOSED;
     const stage = entry.getUint32(PENDING.stage, true);
-    if (stage === TAKEN) return isOpen || ageMs < OWN_UDP_MS;
+    if (stage === OUTBOUND) return isOpen || ageMs < OWN_UDP_MS;
     const isUnlogged = stage === UNLOGGED && isOpen && entry.getUint32(PENDING.number, true) !== 0;
     return isUnlogged || (stage !== WITH_AGENT && !isKnown && ageMs < PENDING_MS);
   }

@@ -45,7 +45,7 @@ export class LoggedPackets {
       if (dips === undefined) return;
       // `isFull` ensures room for all of `head`. The next packet overwrites any bytes beyond this packet's length.
       batch.arena.set(head, batch.reserve(length, link));
-      batch.sources[batch.count - 1] = packet.cookie;
+      batch.tags[batch.count - 1] = packet.cookie;
       batch.carriedBy[batch.count - 1] = packet.source;
       batch.setSummary(packet.summary);
       dips?.link(batch, batch.count - 1);

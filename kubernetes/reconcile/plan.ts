@@ -17,7 +17,7 @@ export interface PassInput {
   readonly owner: Owner;
   readonly cluster: ClusterView;
   readonly site: SiteView;
-  readonly pools: PoolStatuses;
+  readonly poolStatuses: PoolStatuses;
   readonly choiceOf: (service: Service) => BackendChoice;
   readonly outboundOf: FrontendInput["outboundOf"];
   readonly releasedBy: Planning["releasedBy"];

@@ -77,14 +77,14 @@ export class ReadinessGates {
   }
 
   #admittedBy(service: Service): Admitted {
-    const { owner, cluster, pools, choiceOf } = this.#input;
+    const { owner, cluster, poolStatuses, choiceOf } = this.#input;
     if (choiceOf(service).kind === "nodes") return []; // (G2)
     const isNew = conditionOf(service, conditionType(owner.loadBalancerClass)) === null;
     const families = service.families.filter((family) => isNew || isServedIn(service, family)); // (G2)
     return families.map((family) => {
       let endpoints = cluster.endpointsOf(service, family);
       for (const port of service.ports.filter(isSupported)) {
-        const isInForce = pools.inForceIn(podPoolName(owner, service, family, port));
+        const isInForce = poolStatuses.inForceIn(podPoolName(owner, service, family, port));
         endpoints = endpoints.filter((endpoint) => {
           const member = memberOf(cluster, endpoint, port);
           return member === null || isInForce(member); // a pod may lack a named port

@@ -122,13 +122,13 @@ export class Reconciler {
     const resting = (this.#resting = new RestingAddresses(env, namespace, owner.loadBalancerClass, signal));
     const site = new SiteView(client, owner, { shortPools, resting }, env.log, signal);
     const nodeHealthCheck = new NodeHealthCheck(env, nodeHealthPort);
-    const pools = new PoolStatuses(env, client, owner, nodeHealthCheck, (group) =>
+    const poolStatuses = new PoolStatuses(env, client, owner, nodeHealthCheck, (group) =>
       this.#mark(group === null ? cluster.groups : [group]),
     );
     const view: EgressView = new EgressView(env, api, options, () => this.#mark(memberships.outdate()));
     const pods = new EarlyAddresses(env, view, cluster.pods);
     const memberships = new Memberships(owner, view, pods, (group) => this.#mark([group]));
-    const missing = new MissingPods(env, owner, view, pools);
+    const missing = new MissingPods(env, owner, view, poolStatuses);
     let bypass: Problem | null = null;
     const ofAllRules = (): Problem | null => (options.findPods ? bypass : PODS_UNKNOWN);
     const problemOf = (key: string) =>
@@ -138,7 +138,7 @@ export class Reconciler {
     this.#egress = { owner, view, memberships, site, problemOf };
     this.#egressStatuses = new EgressStatusWriter(env, api, view);
     this.#backgroundLoops = [
-      () => pools.run(signal),
+      () => poolStatuses.run(signal),
       () =>
         followBypass(env, api, signal, (problem) => {
           bypass = problem;
@@ -163,7 +163,7 @@ export class Reconciler {
       owner,
       cluster,
       site,
-      pools,
+      poolStatuses,
       nodeHealthCheck,
       choiceOf: (service) => chooseBackends(cluster, service, backends),
       outboundOf: (keys, family) => memberships.outboundOf(keys, family),
@@ -182,7 +182,8 @@ export class Reconciler {
     await this.#resting.load();
     await runAll([this.#input.cluster, this.#egress.view], this.#signal, () => {
       this.#gates.start();
-      working = Promise.all([this.#runPasses(), this.#runResyncs(), ...this.#backgroundLoops.map((run) => run())]); // (R1)
+      const loops = [this.#runPasses(), this.#runResyncs(), ...this.#backgroundLoops.map((run) => run())];
+      working = Promise.all(loops); // (R1)
     });
     await working;
   }
@@ -304,7 +305,7 @@ export class Reconciler {
       waitedMs = 0;
       this.#resyncMs = this.#unsettled.size === 0 ? RESYNC.maxMs : Math.min(RESYNC.maxMs, 2 * this.#resyncMs);
       this.#statuses.prune((key) => this.#input.cluster.service(key) !== null);
-      await this.#input.pools.refresh().catch(() => undefined);
+      await this.#input.poolStatuses.refresh().catch(() => undefined);
       const changed = await this.#input.site.refresh().catch(() => []);
       this.#mark([...changed, ...this.#unsettled]);
       this.#wake?.(); // even an empty pass deletes unused objects, and detects unreachable Managers

@@ -52,12 +52,12 @@ export function report(input: PassInput, plan: Plan, allocationOf: Allocations):
 }
 
 function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceResult {
-  const { cluster, site, pools, egressProblemOf } = pass.input;
+  const { cluster, site, poolStatuses, egressProblemOf } = pass.input;
   const own = service.families.flatMap((family) => pass.plan.families.filter((one) => one.family === family));
   const outcomes = own.map((one) => outcomeOf(site, one, pass.allocationOf, service));
   const isSettled = outcomes.every(({ problem }) => problem === null);
   const backends = outcomes.flatMap(({ family, address, pools: names }) =>
-    address === null || names === undefined ? [] : { family, faults: names.map((name) => pools.faultsIn(name)) },
+    address === null || names === undefined ? [] : { family, faults: names.map((name) => poolStatuses.faultsIn(name)) },
   );
   // The report can wait for a pool's first status, whose arrival triggers another pass.
   const lacksStatus = backends.some(({ faults }) => faults.includes(null));

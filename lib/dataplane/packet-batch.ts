@@ -45,7 +45,7 @@ export class PacketBatch {
    * logged packet: its cookie (`kernel-ports.ts`). To a backend: `mixWords` of the destination before translation. At a
    * tap device: the last four bytes of the sender's MAC address.
    */
-  readonly sources: Uint32Array;
+  readonly tags: Uint32Array;
   /**
    * Payload bytes per segment, if the batch's only packet consists of TCP segments that the kernel has coalesced (GRO).
    * It is split into segments again if it leaves encapsulated. 0: not coalesced.
@@ -63,7 +63,7 @@ export class PacketBatch {
     this.offsets = new Uint32Array(packets);
     this.lengths = new Uint32Array(packets);
     this.links = new Uint32Array(packets);
-    this.sources = new Uint32Array(packets);
+    this.tags = new Uint32Array(packets);
   }
 
   clear(): void {
@@ -82,7 +82,7 @@ export class PacketBatch {
     this.offsets[index] = offset;
     this.lengths[index] = length;
     this.links[index] = link;
-    this.sources[index] = 0;
+    this.tags[index] = 0;
     this.count = index + 1;
     this.usedBytes = offset + length;
     return offset;

@@ -75,7 +75,7 @@ export class AgentRequests {
   }
 
   /** Throws INVALID_ARGUMENT for a message with too many items. */
-  take(host: RegisteredHost, { requests, wantedWindows }: ananta.v1.SnatRequests): void {
+  receive(host: RegisteredHost, { requests, wantedWindows }: ananta.v1.SnatRequests): void {
     checkCount(requests, REQUESTS_PER_MESSAGE_MAX, "requests");
     checkCount(wantedWindows, WINDOWS_PER_MESSAGE_MAX, "wanted_windows");
     const { state } = this.#options.replica;

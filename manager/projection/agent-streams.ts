@@ -328,19 +328,19 @@ class AgentSession {
     else if (this.endIfReplaced()) return;
     else if (message.activate) this.#activate(this.#registered.hostId, message.activate);
     else if (message.ack) this.#acknowledge(this.#registered.hostId, message.ack);
-    else if (message.requests) this.#requests.take(this.#registered, message.requests);
+    else if (message.requests) this.#requests.receive(this.#registered, message.requests);
     else if (message.dips) {
-      this.#dips.take(this.#registered, message.dips);
-      this.#server.take(message.dips.dips, message.dips.revision);
+      this.#dips.receive(this.#registered, message.dips);
+      this.#server.receive(message.dips.dips, message.dips.revision);
       this.#server.commit(this.#registered);
-    } else if (message.health) this.#health.take(this.#registered, message.health);
+    } else if (message.health) this.#health.receive(this.#registered, message.health);
     else if (message.leases) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
-      this.#leases.take(this.#registered.hostId, message.leases);
+      this.#leases.receive(this.#registered.hostId, message.leases);
     } else if (message.ports) {
-      this.#options.portReports.take(this, this.#registered.hostId, message.ports);
+      this.#options.portReports.receive(this, this.#registered.hostId, message.ports);
       this.#networks.ofHost(this.#registered, message.ports.unroutedSubnets);
-    } else if (message.traffic) this.#options.traffic.take(this, this.#registered.hostId, message.traffic);
+    } else if (message.traffic) this.#options.traffic.receive(this, this.#registered.hostId, message.traffic);
     else if (message.answer) {
       this.#options.leader().hostAnswered(this.#registered.hostId);
       this.#questions.answered(message.answer.id, message.answer);
@@ -360,7 +360,7 @@ class AgentSession {
       command = registration(identity, hello.dips, hello.heldRanges, featureLevel);
       if (featureLevel >= LEVEL_OF.dipIdentity && hello.dipsRevision > 0)
         command = { ...command, revision: hello.dipsRevision };
-      this.#server.take(hello.dips, hello.dipsRevision);
+      this.#server.receive(hello.dips, hello.dipsRevision);
       const terms = poolTerms(hello.terms, "hello.terms");
       if (terms.length > 0) await declareTerms(replica, { name: identity.name, terms }, REGISTER_DEADLINE_MS);
     } catch (caught) {

@@ -41,7 +41,7 @@ export class DeclaredDips {
   }
 
   /** Checks a list of DIPs and queues it, replacing any list that still waits. Throws INVALID_ARGUMENT. */
-  take(host: Declaration["host"], { revision, dips }: ananta.v1.DipList): void {
+  receive(host: Declaration["host"], { revision, dips }: ananta.v1.DipList): void {
     const checked = checkDips(dips, LEVEL_OF.dipIdentity);
     if (new Set(checked.map(({ tenant, address }) => `${tenant}/${address}`)).size < checked.length)
       throw new AnantaError("INVALID_ARGUMENT", "dips: an address is listed twice; list each DIP once");

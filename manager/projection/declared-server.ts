@@ -25,7 +25,7 @@ export class DeclaredServer {
     this.#replica = replica;
   }
 
-  take(dips: readonly ananta.v1.HostDip[], revision: number): void {
+  receive(dips: readonly ananta.v1.HostDip[], revision: number): void {
     const own = dips.filter(({ serverAddresses }) => serverAddresses.length > 0);
     const locators = addressesIn(own.map(({ address, locator }) => locator || address));
     const addresses = addressesIn(own.flatMap(({ serverAddresses }) => serverAddresses));

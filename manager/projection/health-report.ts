@@ -70,7 +70,7 @@ export class HealthReports implements KnownHealth {
   }
 
   /** Submits what a host's report changes in the replicated state. Throws INVALID_ARGUMENT. */
-  take(host: Reporter, report: ananta.v1.HealthReport): void {
+  receive(host: Reporter, report: ananta.v1.HealthReport): void {
     const nowMs = this.#replica.env.clock.nowMs();
     const command = healthCommand(this, host, report, nowMs >= this.#reasonsDueMs);
     const staysDown = (one: HealthTransition): boolean => !one.healthy && !!this.memberHealth(one.poolId, one.dipId);

@@ -43,7 +43,7 @@ export class HostTraffics {
   }
 
   /** Stores a report, which came on the stream `source`. Throws INVALID_ARGUMENT if it names too many backends. */
-  take(source: object, host: HostId, { readAtMs, cpuMs, machines: backends }: ananta.v1.HostTraffic): void {
+  receive(source: object, host: HostId, { readAtMs, cpuMs, machines: backends }: ananta.v1.HostTraffic): void {
     checkCount(backends, BACKENDS_MAX, "machines");
     const counted = backends.map(({ dipId, packets, bytes }) => [dipId as DipId, { packets, bytes }] as const);
     this.#known.set(host, { source, readAtMs, cpuMs, backends: new Map(counted) });

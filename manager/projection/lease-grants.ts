@@ -25,7 +25,7 @@ export class LeaseGrants {
   }
 
   /** Grants leases for those of the host's terms that are current. Throws INVALID_ARGUMENT. */
-  take(hostId: HostId, { id, terms }: ananta.v1.Leases): void {
+  receive(hostId: HostId, { id, terms }: ananta.v1.Leases): void {
     const wanted = poolTerms(terms, "leases.terms");
     if (this.#open === OPEN_MAX) return;
     this.#open++;

@@ -86,7 +86,7 @@ export class PortReports {
   }
 
   /** Stores a report. Throws INVALID_ARGUMENT if a field is out of range. */
-  take(source: object, host: HostId, report: ananta.v1.PortsInUse): void {
+  receive(source: object, host: HostId, report: ananta.v1.PortsInUse): void {
     const { ports, withoutPorts, certificateExpiresAtMs, otherRegion } = report;
     checkCount(ports, LINES_MAX, "ports");
     checkCount(withoutPorts, LINES_MAX, "without_ports");

@@ -28,7 +28,7 @@ export class RouteReports {
     this.#propose = propose;
   }
 
-  take(report: CommandOf<"report-unrouted">, reply: Reply): void {
+  receive(report: CommandOf<"report-unrouted">, reply: Reply): void {
     this.#waiting.push({ report, reply });
     this.#waitingBytes += JSON.stringify(report).length;
     if (this.#waitingBytes >= GATHER_BYTES) this.flush();

@@ -29,7 +29,7 @@ it("an agent reports at once when it cannot forward and when it can again, and n
   );
   const heard: string[] = [];
   const send = ({ ports }: ananta.v1.AgentToManager.$Properties): void => {
-    manager.take(manager, 1 as HostId, decoded(ananta.v1.PortsInUse, ports!));
+    manager.receive(manager, 1 as HostId, decoded(ananta.v1.PortsInUse, ports!));
     heard.push(manager.problem(1 as HostId));
   };
   const streams = { active: { isBlocked: false, send } as never, standby: null };

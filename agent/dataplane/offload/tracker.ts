@@ -70,7 +70,7 @@ export class Tracker {
   }
 
   /**
-   * `batch.sources` has the cookies of the packets (`kernel-ports.ts`). `sentMs`: when they were sent. Their segment
+   * `batch.tags` has the cookies of the packets (`kernel-ports.ts`). `sentMs`: when they were sent. Their segment
    * summaries end at `nowMs` at the latest. Returns the number of packets, including those in the summaries.
    */
   track(batch: PacketBatch, sentMs: number, nowMs: number): number {
@@ -80,7 +80,7 @@ export class Tracker {
     this.#stages.life.unknown.follow(nowMs);
     this.#packet.batch = batch;
     for (let index = 0; index < batch.count; index++) {
-      const cookie = batch.sources[index]!; // index < count
+      const cookie = batch.tags[index]!; // index < count
       this.#packet.loggedSource = batch instanceof LoggedBatch ? batch.carriedBy[index]! : 0;
       this.#trackPacket(index, cookie, sentMs);
       if (batch instanceof LoggedBatch && batch.hasSummary(index))

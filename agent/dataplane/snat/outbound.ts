@@ -165,7 +165,7 @@ export class Outbound {
     const { held, counters, withoutPorts } = this.#parts;
     const { inner, dipId } = packet;
     const { holdSeconds, answersExhaustion } = vip;
-    counters.snatMisses++;
+    counters.snatWaited++;
     if (holdSeconds === 0) {
       withoutPorts.failed(dipId as DipId, nowMs);
       if (answersExhaustion) answerUnreachable(packet, dipId, out);

@@ -268,7 +268,8 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   __u32 now = seen_now();
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &inside);
   if (is_first && pending && pending->stage == WITH_SNAT) return FOR_AGENT;
-  if (is_first && ((pending && pending->stage == TAKEN) || is_ambiguous(meta, endpoint)) && !is_agent_late(state, now))
+  if (is_first && ((pending && pending->stage == OUTBOUND) || is_ambiguous(meta, endpoint)) &&
+      !is_agent_late(state, now))
     return FOR_AGENT;
   if (pending && !(is_of_client(pending, meta) && is_pending(pending, state, now))) pending = 0;
   if (is_first && !is_carrier(endpoint) && !frees_ports(meta, endpoint, &inside)) return FOR_AGENT;

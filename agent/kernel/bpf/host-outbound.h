@@ -178,14 +178,14 @@ static __always_inline __u32 search_port(struct snat_table *table, struct snat_s
 }
 
 // Begins the session in the scratch memory, and returns its state word or 0. Writes a hint with the session's index. If
-// no port is found, the hint is TAKEN, so that retransmissions follow the first packet to the agent.
+// no port is found, the hint is OUTBOUND, so that retransmissions follow the first packet to the agent.
 __noinline __u32 begin_session(void) {
   struct snat_scratch *scratch = room_for(FOR_SNAT);
   struct pending_flow *hint = room_for(FOR_PENDING_FLOW);
   struct snat_table *table = table_in_use();
   if (!scratch || !hint || !table) return 0;
   __u32 word = search_port(table, scratch);
-  *hint = (struct pending_flow){.begun = seen_now(), .stage = word ? WITH_SNAT : TAKEN};
+  *hint = (struct pending_flow){.begun = seen_now(), .stage = word ? WITH_SNAT : OUTBOUND};
   hint->first_end = scratch->packet.end;
   hint->index = scratch->index;
   bpf_map_update_elem(&pending_flows, &scratch->key, hint, BPF_ANY);
@@ -204,7 +204,7 @@ enum snat_step { NO_SESSION, BEGINS, CONTINUES };
 static __always_inline bool is_of_agent(const struct packet_meta *meta, const struct snat_table *table,
                                         const struct pending_flow *hint, const struct log_state *state) {
   if (!is_of_tcp(meta) && table->inside_marks[inside_mark(&meta->key)]) return true;
-  if (hint && hint->stage == TAKEN && hint->first_end == end_of(meta) &&
+  if (hint && hint->stage == OUTBOUND && hint->first_end == end_of(meta) &&
       (is_of_tcp(meta) || is_recent(hint, state, seen_now())))
     return true;
   // If the agent is late, an offloaded flow with these ports has probably ended unnoticed, so it is invalidated.

@@ -5,7 +5,7 @@
 // (C1) A packet of a backend belongs to a carried flow only if `flows` or `pending_flows` has its key. All others go to
 //      the server's network stack.
 // (C2) Linux never assigns the source ports of carried flows automatically, but a program may bind one, and NAT may
-//      choose one. Such a flow of the server is recorded as `TAKEN`, or dropped while a carried flow has its ports.
+//      choose one. Such a flow of the server is recorded as `OUTBOUND`, or dropped while a carried flow has its ports.
 #pragma once
 #include "host-carrier.h"
 #include "host-reply-paths.h"
@@ -19,7 +19,7 @@ static __always_inline struct flow_key reply_key(const struct connection *connec
 // True if a backend's packet with this key belongs to a carried flow (C1).
 static __always_inline bool is_carried_key(const struct flow_key *key) {
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, key);
-  return (pending && pending->stage != TAKEN) || find_flow(key);
+  return (pending && pending->stage != OUTBOUND) || find_flow(key);
 }
 
 // Keeps a closed connection in `pending_flows`, for its last segments and to avoid its TIME-WAIT (S3, host-sources.h).
@@ -89,10 +89,10 @@ static __noinline bool track_own_flow(const struct packet *packet) {
   struct flow_key key = reply_key(&connection);
   __u32 now = seen_now();
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &key);
-  if (!pending || pending->stage != TAKEN) {
+  if (!pending || pending->stage != OUTBOUND) {
     if (find_flow(&key) || (pending && holds_source(pending, &key, now))) return false;
     if (packet->is_reset) return true; // the server's stack is resetting a late segment of a carried flow
-    leave_to_agent(&key, TAKEN);
+    leave_to_agent(&key, OUTBOUND);
     pending = bpf_map_lookup_elem(&pending_flows, &key);
   }
   if (!pending) return true;

@@ -61,7 +61,7 @@ static __always_inline void use_source(struct source_scratch *scratch, const str
 // True if the entry's flow still holds its source (S1). `key`: of the backend's packets.
 static __always_inline bool holds_source(const struct pending_flow *pending, const struct flow_key *key, __u32 now) {
   bool is_open_tcp = key->protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED;
-  if (pending->stage == TAKEN) return is_open_tcp || now - pending->begun < UDP_IDLE_SEEN;
+  if (pending->stage == OUTBOUND) return is_open_tcp || now - pending->begun < UDP_IDLE_SEEN;
   struct log_state *state = only_value(&log_state);
   return is_open_tcp && (pending->stage == LOGGED || pending->number) && state && is_pending(pending, state, now);
 }

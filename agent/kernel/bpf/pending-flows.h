@@ -12,8 +12,8 @@
 
 enum stage {
   WITH_AGENT, // the agent gets the flow's packets, without a rate limit
-  TAKEN,      // the backend has begun a flow with these ports, so the agent decides about a client that uses them
-  WITH_SNAT,  // as TAKEN, and the kernel has given the flow a SNAT port (host-outbound.h)
+  OUTBOUND,   // the backend has begun a flow with these ports, so the agent decides about a client that uses them
+  WITH_SNAT,  // as OUTBOUND, and the kernel has given the flow a SNAT port (host-outbound.h)
   UNLOGGED,   // first stage of pending flows: the agent learns of the flow with the client's next packet
   HALF_OPEN,  // the SYN is logged, and has used a token of the endpoint's handshake limit (host-floods.h)
   LOGGED,
@@ -173,7 +173,7 @@ static inline __noinline int track_other_flow(const struct packet_meta *meta) {
   bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   // A datagram may be a late reply, so it changes no pending flow. A SYN-ACK may answer a flood, so it adds no entry.
   if (pending && pending->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
-  bool is_change = begins ? !pending || pending->stage != TAKEN : !pending && !(meta->tcp_flags & TCP_SYN);
-  if (is_change) leave_to_agent(&meta->key, begins ? TAKEN : WITH_AGENT);
+  bool is_change = begins ? !pending || pending->stage != OUTBOUND : !pending && !(meta->tcp_flags & TCP_SYN);
+  if (is_change) leave_to_agent(&meta->key, begins ? OUTBOUND : WITH_AGENT);
   return 0;
 }

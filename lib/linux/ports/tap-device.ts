@@ -42,8 +42,8 @@ export const QUEUE_PACKETS = 4_096;
 const PACKETS_PER_TURN = 2_048;
 /** Capacity of a receive batch. It has room for the longest packet. */
 const BATCH = { packets: 256, bytes: 1 << 19 };
-/** Offset in a frame of the last four bytes of the source MAC address. They hold its `PacketBatch.sources` value. */
-const SOURCE_AT = VNET_BYTES + 8;
+/** Offset in a frame of the last four bytes of the source MAC address. They hold its `PacketBatch.tags` value. */
+const TAG_AT = VNET_BYTES + 8;
 
 /**
  * Callback for received packets, which have `WIRE_LINK` and finished checksums, and are valid during the call. A
@@ -98,7 +98,7 @@ export class TapDevice {
   /** Passes a packet to the device's ingress. `how`: segmentation of the packet that it was made from. */
   send(batch: PacketBatch, index: number, how: Segmentation): void {
     const bytes = writeFrame(this.#out, batch, index, how);
-    this.#out.setUint32(SOURCE_AT, batch.sources[index]!); // index < count; only programs read the Ethernet addresses
+    this.#out.setUint32(TAG_AT, batch.tags[index]!); // index < count; only programs read the Ethernet addresses
     if (write(this.#queues[0].fd, this.#out, bytes) < 0) this.#unsent++;
   }
 
@@ -182,7 +182,7 @@ class TapQueue {
       this.#kept = at < 0 ? length : 0;
       if (at < 0) break;
       batch.arena.set(this.#in.subarray(HEAD_BYTES, length), at);
-      batch.sources[batch.count - 1] = view.getUint32(SOURCE_AT);
+      batch.tags[batch.count - 1] = view.getUint32(TAG_AT);
       words[0] = first;
       words[1] = second;
       this.packetsRead++;

@@ -253,7 +253,7 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     }
     case "owned": {
       const space = state.snat.openForReading(line[1], line[2]);
-      for (const [range, count, dip, granted] of line[3]) state.snat.take(space, range, count, dip, granted);
+      for (const [range, count, dip, granted] of line[3]) state.snat.assign(space, range, count, dip, granted);
       space.cursor = FIRST_RANGE; // `take` has moved the cursor; a "cursor" line follows if it was elsewhere
       return;
     }
@@ -262,7 +262,7 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
       const space = state.snat.openForReading(vip, protocol);
       let at = range;
       for (const [count, granted] of runs) {
-        state.snat.take(space, at, count, dip, granted);
+        state.snat.assign(space, at, count, dip, granted);
         at += count;
       }
       state.snat.release(space, range, at - range, dip, { nowMs, index, restMs });

@@ -143,7 +143,7 @@ export class SnatAllocator {
     const rounded = nextPowerOfTwo(need);
     if (rounded <= most) {
       const first = space.findBlock(rounded, from);
-      if (first >= 0) return [this.take(space, first, rounded, dip, index)];
+      if (first >= 0) return [this.assign(space, first, rounded, dip, index)];
     }
     const blocks: RangeBlock[] = [];
     let left = Math.min(need, most, space.freeCount);
@@ -155,14 +155,14 @@ export class SnatAllocator {
         size >>>= 1; // terminates: a block of one range exists while any range is free
         continue;
       }
-      blocks.push(this.take(space, first, size, dip, index));
+      blocks.push(this.assign(space, first, size, dip, index));
       left -= size;
     }
     return blocks;
   }
 
   /** Grants exactly this block, which must be free. Used by `grant` and when a snapshot is read. */
-  take(space: PortSpace, first: number, count: number, dip: DipId, index: LogIndex): RangeBlock {
+  assign(space: PortSpace, first: number, count: number, dip: DipId, index: LogIndex): RangeBlock {
     const shortfall = space.shortfall;
     space.grant(first, count, dip, index);
     space.moveCursor(first + count);
@@ -198,7 +198,7 @@ export class SnatAllocator {
     else if (space.stateOf(range) === RANGE_QUARANTINED) this.quarantines.remove(space, range);
     if (space.stateOf(range) === RANGE_QUARANTINED) space.endQuarantine(range, 1);
     const { cursor } = space;
-    this.take(space, range, 1, dip, index);
+    this.assign(space, range, 1, dip, index);
     space.cursor = cursor;
   }
 

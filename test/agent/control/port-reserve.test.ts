@@ -62,7 +62,7 @@ describe("the reserve of one DIP", () => {
     const policy = reserve();
     expect(policy.step([demand(0)], [], 0)).toHaveLength(1);
     expect(policy.step([demand(0, 1_000)], [], 100)).toEqual([]);
-    policy.granted(dip, 6, "allocate");
+    policy.succeeded(dip, 6, "allocate");
     expect(policy.step([demand(0)], [], 200)).toHaveLength(1);
     policy.abandoned(dip, 6);
     expect(policy.step([demand(0)], [], 300)).toHaveLength(1);
@@ -77,7 +77,7 @@ describe("the reserve of one DIP", () => {
       { kind: "release", dipId: dip, protocol: 6, ranges: [own] },
       { kind: "release", dipId: stranger.dipId, protocol: 6, ranges: [stranger] },
     ]);
-    policy.granted(dip, 6, "release");
+    policy.succeeded(dip, 6, "release");
     expect(policy.step([demand(0)], [], 25)).toMatchObject([{ kind: "allocate" }]);
   });
 
@@ -103,7 +103,7 @@ describe("the reserve of one DIP", () => {
     }
     expect(longest).toBeGreaterThan(15_000);
     expect(longest).toBeLessThanOrEqual(30_000);
-    policy.granted(dip, 6, "allocate");
+    policy.succeeded(dip, 6, "allocate");
     policy.step([demand(0)], [], nowMs);
     policy.refused(dip, 6, "allocate", { retryAfterMs: 0, nowMs });
     expect(policy.step([demand(0)], [], nowMs + 400)).toHaveLength(1); // a grant has reset the pauses
@@ -138,7 +138,7 @@ describe("the reserve of one DIP", () => {
     expect(policy.step([demand(96)], idle(4), 0)).toMatchObject([{ kind: "release" }]);
     policy.refused(dip, 6, "release", { retryAfterMs: 60_000, nowMs: 0 });
     expect(policy.step([demand(0)], [], 1)).toMatchObject([{ kind: "allocate" }]);
-    policy.granted(dip, 6, "allocate");
+    policy.succeeded(dip, 6, "allocate");
     expect(policy.step([demand(96)], idle(4), 59_999)).toEqual([]);
     let nowMs = 60_000;
     let attempts = 0;
@@ -157,7 +157,7 @@ describe("the reserve of one DIP", () => {
     expect(policy.step(groups, [], 0)).toEqual([{ kind: "allocate", dipId: dip, protocol: 6, ports: 32 }]);
     policy.refused(dip, 6, "allocate", { retryAfterMs: 60_000, nowMs: 0 });
     expect(policy.step(groups, [], 1)).toMatchObject([{ kind: "allocate", groupId: 7 }]);
-    policy.granted(dip, 6, "allocate");
+    policy.succeeded(dip, 6, "allocate");
     const ranges = [1, 7].map((vipId) => ({ vip: "", vipId, protocol: 6 as const, range: 200, dipId: dip }));
     const rich = { ...demand(512), groupId: 7, otherVips: [1] };
     expect(policy.step([demand(0), rich], ranges, 2)).toMatchObject([{ kind: "release", ranges: [{ vipId: 7 }] }]);

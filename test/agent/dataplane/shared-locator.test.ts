@@ -90,7 +90,7 @@ describe("a connection at a shared locator", () => {
   it("belongs to the backend to which the kernel has sent its SYN, whatever the table says by now", () => {
     const bench = new AgentBench(ITEMS);
     const logged = batchOf(encapsulate(segment("S"), MUX, NODE));
-    logged.sources[0] = cookieOfDip(1);
+    logged.tags[0] = cookieOfDip(1);
     bench.agent.track(logged, bench.nowMs);
     expect(fromMux(bench, segment("A"))).toEqual([1]);
   });

@@ -13,7 +13,7 @@ const DIP_ID = 1;
 function track(bench: AgentBench, packet: Uint8Array, link: number, cookie = cookieOfDip(DIP_ID)): void {
   const logged = new PacketBatch({ packets: 1 });
   logged.append(link === WIRE_LINK ? encapsulate(packet, MUX, DIP) : packet, link);
-  logged.sources[0] = cookie;
+  logged.tags[0] = cookie;
   bench.agent.track(logged, bench.nowMs);
 }
 

@@ -62,7 +62,7 @@ class CheckedBackend {
       if (packets.length > 0) agent.processFromBackend(1 as never, batchOf(...packets), nowMs, answers);
       for (let i = 0; i < answers.count; i++) {
         expect(answers.links[i], "no packet of a probe leaves the host").toBe(HOST_LINK);
-        this.health.receive(answers, i, answers.sources[i]!, nowMs);
+        this.health.receive(answers, i, answers.tags[i]!, nowMs);
       }
       this.health.settle(nowMs, this.#out);
     }

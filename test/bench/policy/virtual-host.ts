@@ -77,8 +77,8 @@ export class VirtualHost {
   #finish(): void {
     for (let at = 0; at < this.#out.count; at++) this.#sent(this.#out.packet(at));
     this.#out.clear();
-    if (this.waited === this.dataplane.snatMisses()) return;
-    this.waited = this.dataplane.snatMisses();
+    if (this.waited === this.dataplane.snatWaited()) return;
+    this.waited = this.dataplane.snatWaited();
     this.#lookSoon();
   }
 
@@ -146,7 +146,7 @@ export class VirtualHost {
       return;
     }
     this.#put(changes, answer.index);
-    this.#policy.granted(dipId, protocol, kind);
+    this.#policy.succeeded(dipId, protocol, kind);
     this.#tick(); // first packets that waited are forwarded now
     this.#look();
   }

@@ -81,7 +81,7 @@ function stream() {
     time,
     submitted,
     report: (dipId: number, healthy: boolean, reason = "") =>
-      reports.take(
+      reports.receive(
         host,
         decoded(ananta.v1.HealthReport, { whole: false, members: [{ poolId: 3, dipId, healthy, reason }] }),
       ),

@@ -22,12 +22,12 @@ test("hosts are asked for 15 s after each request", async () => {
 test("the newest report counts until its stream ends", () => {
   const traffic = new HostTraffics(virtualTime().clock);
   const [first, second] = [{}, {}];
-  traffic.take(
+  traffic.receive(
     first,
     HOST,
     decoded(ananta.v1.HostTraffic, { readAtMs: 1, machines: [{ dipId: 7, packets: 3, bytes: 120 }] }),
   );
-  traffic.take(
+  traffic.receive(
     second,
     HOST,
     decoded(ananta.v1.HostTraffic, { readAtMs: 2, machines: [{ dipId: 7, packets: 5, bytes: 200 }] }),
@@ -37,5 +37,5 @@ test("the newest report counts until its stream ends", () => {
   traffic.gone(second);
   expect(traffic.find(HOST)).toBeNull();
   const many = Array.from({ length: 1_025 }, () => ({ dipId: 1 }));
-  expect(() => traffic.take({}, HOST, decoded(ananta.v1.HostTraffic, { machines: many }))).toThrow("machines");
+  expect(() => traffic.receive({}, HOST, decoded(ananta.v1.HostTraffic, { machines: many }))).toThrow("machines");
 });

@@ -16,12 +16,12 @@ test("the newest report of a host is returned, with its age", async () => {
   const reports = new PortReports(clock);
   const [first, second] = [{}, {}];
   expect(reports.find(HOST, PLACE)).toBeNull();
-  reports.take(first, HOST, decoded(ananta.v1.PortsInUse, { ports: [line(5, 3)] }));
+  reports.receive(first, HOST, decoded(ananta.v1.PortsInUse, { ports: [line(5, 3)] }));
   await time.advance(4_000);
   expect(reports.find(HOST, PLACE)).toEqual({ inUse: 5, onHold: 3, ageMs: 4_000 });
   expect(reports.find(2 as HostId, PLACE), "another host").toBeNull();
   expect(reports.find(HOST, { ...PLACE, protocol: 17 }), "its report has no UDP").toBeNull();
-  reports.take(second, HOST, decoded(ananta.v1.PortsInUse, { ports: [line(6, 0)] }));
+  reports.receive(second, HOST, decoded(ananta.v1.PortsInUse, { ports: [line(6, 0)] }));
   expect(reports.find(HOST, PLACE)).toEqual({ inUse: 6, onHold: 0, ageMs: 0 });
   reports.gone(first);
   expect(reports.find(HOST, PLACE), "the stream of the older report has ended").not.toBeNull();
@@ -36,7 +36,7 @@ test.each([
 ])("an invalid report is refused: %s", (message, wrong) => {
   const reports = new PortReports(virtualTime().clock);
   expect(() => {
-    reports.take({}, HOST, decoded(ananta.v1.PortsInUse, { ports: [wrong] }));
+    reports.receive({}, HOST, decoded(ananta.v1.PortsInUse, { ports: [wrong] }));
   }).toThrow(message);
   expect(reports.find(HOST, PLACE)).toBeNull();
 });
@@ -44,6 +44,10 @@ test.each([
 test("a report has at most 4,096 lines", () => {
   const reports = new PortReports(virtualTime().clock);
   expect(() => {
-    reports.take({}, HOST, decoded(ananta.v1.PortsInUse, { ports: Array.from({ length: 4_097 }, () => line(1, 0)) }));
+    reports.receive(
+      {},
+      HOST,
+      decoded(ananta.v1.PortsInUse, { ports: Array.from({ length: 4_097 }, () => line(1, 0)) }),
+    );
   }).toThrow("4096");
 });

@@ -15,7 +15,7 @@ test("reports within two seconds share a command and its result, and later ones 
   });
   for (const name of ["s1", "s2", "s3"]) {
     const report = { kind: "report-unrouted", name, incarnation: 1, subnets: ["10.30.0.0/24"] } as const;
-    reports.take(report, ({ index }) => answered.push(`${name} ${index}`));
+    reports.receive(report, ({ index }) => answered.push(`${name} ${index}`));
     await world.advance(1_500);
   }
   await world.advance(1_000);
@@ -33,7 +33,7 @@ test("reports that are too large for one log entry are split among several", asy
   });
   const subnets = Array.from({ length: 256 }, (_, at) => `2001:db8:1234:${(0x1000 + at).toString(16)}::/64`);
   for (let at = 0; at < 500; at++)
-    reports.take({ kind: "report-unrouted", name: `s${at}`, incarnation: 1, subnets }, () => undefined);
+    reports.receive({ kind: "report-unrouted", name: `s${at}`, incarnation: 1, subnets }, () => undefined);
   await world.advance(2_500);
   expect(committed).toBe(500);
 });

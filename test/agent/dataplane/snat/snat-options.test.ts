@@ -100,7 +100,7 @@ describe("the wait of a first packet", () => {
     const bench = hostWith({ queueSeconds: 0 });
     expect(bench.fromBackend(tcp(`${DIP}:5000`, "192.0.2.99:443", "S")).toBackend).toHaveLength(1);
     expect(bench.agent.telemetry.gauges().entries["held-packets"]).toBe(0);
-    expect(bench.agent.snatMisses()).toBe(1);
+    expect(bench.agent.snatWaited()).toBe(1);
     expect(bench.drops()).toEqual({ snat_hold_expired: 1 });
   });
 

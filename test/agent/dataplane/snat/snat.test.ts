@@ -77,7 +77,7 @@ describe("a flow without a port", () => {
   it("waits, leaves when ports come, and its repeated SYN is not held twice", () => {
     const bench = new AgentBench();
     expect(bench.fromBackend(syn(5_000), syn(5_000), syn(5_001))).toEqual({ toWire: [], toBackend: [] });
-    expect(bench.agent.snatMisses()).toBe(2);
+    expect(bench.agent.snatWaited()).toBe(2);
     expect(bench.drops()).toEqual({ already_held: 1 });
     expect(bench.agent.snatDemand(bench.nowMs)).toMatchObject([
       { dipId: 1, protocol: 6, portsOwned: 0, waiting: 2 },
