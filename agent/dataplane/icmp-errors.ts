@@ -198,7 +198,7 @@ export class IcmpErrors {
     this.#setAddress(packet.inner, view, at, true, nat.vip(entry));
     this.#setQuoted(packet.inner, view, at, false, nat.vip(entry), nat.vipPort(entry));
     // If the backend has connected to itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
-    const client = isHairpin ? tables.address[packet.slot]! : nat.remote(entry); // a slot in use
+    const client = isHairpin ? tables.address[packet.slot]! : nat.remote(entry); // the packet's DIP has a record
     if (client !== source) this.#setAddress(packet.inner, view, at, false, client);
     if (client !== source || nat.remotePort(entry) !== sourcePort)
       this.#setQuoted(packet.inner, view, at, true, client, nat.remotePort(entry));

@@ -16,8 +16,8 @@ export function wantedInterfaces(
   const servesServer = dips.some(({ nic }) => nic === null);
   for (const name of new Set(dips.flatMap(({ nic }) => nic ?? []))) {
     const isWire = name === uplink;
-    // Backends reach the reserved IPv4 addresses through their gateway, too. Do not assign them if the server is a DIP
-    // (the kernel would treat health checks as its own packets), nor to an uplink.
+    // Backends can reach IPv4 `RESERVED_ADDRESSES` through their gateway, so these are not assigned to an uplink, nor
+    // if the server is a DIP: the kernel would then treat health checks as its own packets.
     const hasIpv4 = !servesServer && !isWire;
     const hasIpv6 = !isWire || dips.some(({ nic, address }) => nic === name && familyOf(address) === "ipv6");
     const reserved = RESERVED_ADDRESSES.filter((address) => (familyOf(address) === "ipv6" ? hasIpv6 : hasIpv4));

@@ -37,7 +37,7 @@ import type { StoredVip } from "./site-view.js";
 export interface SharingInput extends Pick<FrontendInput, "owner" | "family">, Omit<Addresses, "stored" | "nameFor"> {
   /** With each Service, all that have the same key or the same address in their status. */
   readonly services: readonly Service[];
-  /** The Vips of their groups, and those at their addresses. */
+  /** The Vips that are labelled with the group of one of `services`, or have the address in its status. */
   readonly vips: readonly StoredVip[];
   readonly hasVip: (name: string) => boolean;
 }

@@ -18,7 +18,7 @@ interface RawNode extends Resource {
 interface TaintedNode {
   readonly name: string;
   readonly createdAt: string;
-  /** Removes the taint, unless the node has changed since. */
+  /** Removes the taint, unless the node has changed since it was read. */
   readonly patch: object;
 }
 

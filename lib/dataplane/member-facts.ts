@@ -48,7 +48,7 @@ const ORDER: field.Field<MemberOrder | undefined, number> = {
 
 export type MemberFacts = ValuesOf<typeof MEMBER_FACTS>;
 export const MEMBER_FACTS = {
-  /** Absent: the member's health checks succeed, it has none, or `order` overrides them. */
+  /** Absent: the member's health checks succeed, it has none, or its administrative state overrides them. */
   verdict: BAD_VERDICT,
   order: ORDER,
   /** The member's host does not answer. */

@@ -192,7 +192,7 @@ export class HostWatch {
     );
   }
 
-  /** State of the host's agent, if all MUXes that reach its kernel agree that it does not work. */
+  /** State of the host's agent, if all MUXes that reach its kernel agree that the agent does not work. */
   lateAgent(host: Host): AgentState | null {
     const good = this.#reportsOn(host, this.#options.clock.nowMs()).filter(({ report }) => report.verdict === "good");
     return good.every(({ report }) => report.agent !== undefined) ? (good[0]?.report.agent ?? null) : null;

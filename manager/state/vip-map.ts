@@ -195,7 +195,7 @@ export class VipMap {
     this.#users.delete(object.poolId);
   }
 
-  /** Pools that either version of the VIP names, each once. A pool is stored before a VIP that names it. */
+  /** Pools that the VIP names in `spec` or `active`, each once. A pool is stored before a VIP that names it. */
   poolsNamedBy(vip: VipObject): readonly PoolObject[] {
     const names = new Set<string>();
     for (const spec of versionsOf(vip)) for (const name of poolNames(spec)) names.add(name);

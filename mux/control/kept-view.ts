@@ -33,7 +33,7 @@ const RECORDS_PER_WRITE = 256;
 const RANGES_PER_WRITE = 16_384;
 /** Write option for fsync. abstract-level does not declare it, but all implementations in use support it. */
 const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
-/** Attempts to open a locked store. After a restart by `RenewingMux`, the old MUX may still be writing to it. */
+/** Number of tries to open a locked store. After a restart by `RenewingMux`, the old MUX may still write to it. */
 const OPEN_ATTEMPTS = 40;
 const OPEN_PAUSE_MS = 25;
 const FORMAT_VERSION = 1;

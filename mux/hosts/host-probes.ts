@@ -6,7 +6,7 @@
  *     answers and farewells <-- in
  *     report() --> Managers: who answers this MUX, who does not
  *
- * Two MUXes report on each host to the Managers. The others probe it less often, to avoid it themselves if it dies
+ * Two MUXes report on each host to the Managers. Other MUXes probe it less often, to avoid it themselves if it dies
  * (`host-health.ts`). With 1,000 hosts and 8 MUXes, each MUX sends 250 x 5 + 750 = 2,000 probes of about 90 bytes per
  * second (1.5 Mbit/s) and receives as many answers. A host answers 16 probes per second. Copies in the other tunnel
  * format (`host-tunnel.ts`) add a fifth.

@@ -39,7 +39,7 @@ export interface NetworkHooks {
     outlive(isOn: boolean): void;
     /** Receives packets on these interfaces besides the uplink. `vips`: the VIPs whose clients are behind them. */
     useInterfaces(names: readonly string[], vips: readonly IpAddress[]): void;
-    /** For each of those interfaces that cannot be used, the reason. */
+    /** For each interface given to `useInterfaces` that cannot be used, the reason. */
     readonly interfaceProblems: ReadonlyMap<string, string>;
   };
 }

@@ -85,7 +85,7 @@ export class KernelSnat {
   #searchedAtMs = -Infinity;
   /** True if a logged session has got no entry since the last search. */
   #hasOrphans = false;
-  /** Ranges of the unlogged sessions that the last search left to the kernel, by `rangeKey`. */
+  /** Port ranges, by `rangeKey`, in which `#search` found unlogged sessions that it could not adopt yet. */
   #leftRanges = new Set<number>();
   #isSuspended = false;
 

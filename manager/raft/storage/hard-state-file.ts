@@ -15,7 +15,7 @@ import type { HardState } from "../core/types.js";
 import { getUint64, setUint64 } from "../entry-block.js";
 import { SLOT_DISTANCE_BYTES, SlotPair, type Generation, type SlotLayout } from "./slot-pair.js";
 
-/** Term and vote with a generation. The copy in the store has the same generation. */
+/** Term and vote with a version counter, which is equal in this file and in their copy in the database. */
 export type StoredHardState = HardState & Generation;
 
 export interface LogMark {

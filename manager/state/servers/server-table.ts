@@ -48,7 +48,7 @@ export interface Token {
   readonly madeWith?: string;
   /** Number of further servers that may get the role manager with it. Absent: any number. */
   readonly managersLeft?: number;
-  /** The only tenant that its servers operate, and whose backends they run. Absent: all. */
+  /** Servers that join with this token may operate only this tenant, and run only its backends. Absent: any tenant. */
   readonly tenant?: string;
 }
 
