@@ -1,7 +1,7 @@
 /** Vip in the state: the ranges that its rules hold, its ports of inbound NAT, and the DIPs that may get SNAT ports. */
 import type { IpAddress, Port, VipId } from "../../../lib/core/brands.js";
 import { poolsAfter } from "../addresses/pools.js";
-import { INTERNAL_VIPS_MAX, VIPS_MAX } from "../apply/limits.js";
+import { INTERNAL_VIPS_MAX, RULES_DEFAULT_MAX, VIPS_MAX } from "../apply/limits.js";
 import { checkVip } from "../apply/vip-checks.js";
 import type { Mux } from "../hosts-and-muxes.js";
 import { assignNatPorts } from "../nat-ports.js";
@@ -12,9 +12,6 @@ import { isSpecNew, ruleRows, versionsOf } from "../vip-map.js";
 import { memberIds } from "./backend-pool.js";
 import type { Behaviour } from "./behaviour.js";
 import { poolWith } from "../../../lib/objects/address-pool.js";
-
-/** Limit of rules while no MUX is live: the number that a MUX holds by default. */
-const RULES_DEFAULT = 65_536;
 
 type Line = readonly [
   VipId,
@@ -54,7 +51,7 @@ export const vip: Behaviour<VipObject> = {
 
 function rulesMax(muxes: readonly Mux[]): number {
   const live = muxes.filter((mux) => mux.state === "live");
-  return live.length === 0 ? RULES_DEFAULT : Math.min(...live.map(({ capacity }) => capacity.rules));
+  return live.length === 0 ? RULES_DEFAULT_MAX : Math.min(...live.map(({ capacity }) => capacity.rules));
 }
 
 function store(state: State, object: VipObject, before: VipObject | null): void {
