@@ -32,7 +32,7 @@ export class DeclaredServer {
     this.#waiting = { server: { locators, addresses }, revision };
   }
 
-  /** Submits the waiting addresses. Call it after `take`, and with every heartbeat to retry after failures. */
+  /** Submits the waiting addresses. Call it after `receive`, and with every heartbeat to retry after failures. */
   commit({ hostId, incarnation }: { readonly hostId: HostId; readonly incarnation: number }): void {
     const { state } = this.#replica;
     const [waiting, host] = [this.#waiting, state.host(hostId)];
