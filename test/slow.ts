@@ -85,6 +85,7 @@ export const SLOW: readonly string[] = [
   "kubernetes/faults",
   "kubernetes/managers",
   "kubernetes/rotation",
+  "kubernetes/sharing",
   "tidy/ci",
   "site/agent-restart",
   "site/capture",

@@ -92,7 +92,7 @@ export function outcomeOf(
     const vip = isAccepted || isPresent ? frontend.stored()[0] : undefined;
     return { vip, pools, problem: problemOf({ accepted, refusal: isAccepted ? null : refusal }, vip) };
   };
-  const { current, target, isGuest = false } = assignments.get(service.key) ?? {};
+  const { current, target, isGuest = false, isContent } = assignments.get(service.key) ?? {};
   const next = resultIn(target, false);
   const address = formerAddress(service, family);
   if (next.vip !== undefined || address === undefined)
@@ -103,7 +103,7 @@ export function outcomeOf(
       ? { ...next.problem, message: `it cannot leave ${address}: ${next.problem.message}` }
       : next.problem;
   const outcome = { family, address, isGuest, pools: now.pools };
-  if (now.vip !== undefined) return { ...outcome, use: "served", problem: stuck ?? now.problem };
+  if (now.vip !== undefined) return { ...outcome, use: "served", problem: (isContent ? null : stuck) ?? now.problem };
   const cause = stuck ?? now.problem;
   // The problem of a placement already names the address and the remedy.
   const isExplained = current !== undefined && "present" in current && cause === current.problem;

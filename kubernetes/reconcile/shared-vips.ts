@@ -58,6 +58,8 @@ export interface Assignment {
   /** The frontend that the Service asks for, or why it cannot have one. Undefined: it asks for none but `current`. */
   readonly target: Sharers | Problem | undefined;
   readonly isGuest: boolean;
+  /** True if `current` is all that the Service asks for. It then has a target only to follow its group. */
+  readonly isContent: boolean;
 }
 
 /** A Service with an address in its status. */
@@ -91,12 +93,16 @@ export function assignAddresses(input: SharingInput): ReadonlyMap<string, Assign
   );
   const current = currentFrontends(input, claimants);
   const targets = chooseTargets(input, services, current);
-  return new Map(
-    services.map((one) => [
-      one.key,
-      { current: current.frontends.get(one), target: targets.get(one), isGuest: current.guests.has(one) },
-    ]),
+  const content = new Set(
+    [...current.settled.values()].flat().flatMap((one) => (one.acceptsAddress ? one.service : [])),
   );
+  const assignmentOf = (one: Service): Assignment => ({
+    current: current.frontends.get(one),
+    target: targets.get(one),
+    isGuest: current.guests.has(one),
+    isContent: content.has(one),
+  });
+  return new Map(services.map((one) => [one.key, assignmentOf(one)]));
 }
 
 function claimantsOf(input: SharingInput, address: string, all: readonly Service[], vip?: StoredVip): Claimant[] {
@@ -163,9 +169,12 @@ function currentFrontends(input: SharingInput, claimants: readonly Claimant[]): 
   );
   // The statuses of a group that moves are written one after the other, so its oldest Service shows the direction.
   const isLeftBehind = ({ group, vip, address }: Claimant): boolean => {
-    const all = (members.get(group) ?? []).map(({ service }) => service);
-    const conflict = all[0] && conflictWith(input, vip ?? { address, addressPool: "" }, all[0]);
-    return Boolean(conflict) && speakerOf(input, all) !== undefined;
+    const [oldest, ...younger] = members.get(group) ?? [];
+    if (!oldest || !conflictWith(input, vip ?? { address, addressPool: "" }, oldest.service)) return false;
+    const movers = [oldest, ...younger.filter((one) => one.hasNewKey === oldest.hasNewKey)].map((one) => one.service);
+    const isHolder = (one: Claimant) => one.address === oldest.address && one.group !== group && one.isServed;
+    const holders = claimants.filter(isHolder).map((one) => one.service);
+    return speakerOf(input, movers) !== undefined && portConflict(holders, movers, oldest.address) === null;
   };
   const byRight = ranked(claimants, (one) => [
     !one.hasNewKey,
@@ -210,7 +219,9 @@ function sharersOf(input: SharingInput, all: readonly Claimant[], staying: reado
   const labelled = owner?.service ?? { ...first, sharingKey: null, optionalSharingKey: null };
   // The Vip keeps its pool during a request for another address: nothing else may show the pool of its address.
   const unchanged = { addresses: [], addressPool: vip?.addressPool || null };
-  const requester = { ...labelled, ingress: first.ingress, ...(!owner?.acceptsAddress && unchanged) };
+  // A Vip that names a pool fulfils requests for that pool even after its address has been taken out of it.
+  const { addressPool = null } = staying.find((one) => one.acceptsAddress && one.service.addressPool)?.service ?? {};
+  const requester = { ...labelled, ingress: first.ingress, ...(owner?.acceptsAddress ? { addressPool } : unchanged) };
   const placement = placeFor(input, requester, vip ? [vip] : []);
   return { ...placement, address, addressPool: vip?.addressPool ?? "", labelled, vip, present, joining: [] };
 }
@@ -264,13 +275,9 @@ function chooseTargets(input: SharingInput, services: readonly Service[], curren
     const present = settled.map(({ service }) => service);
     const asking = settled.filter((one) => !one.acceptsAddress).map(({ service }) => service);
     const speaker = first?.acceptsAddress === false ? speakerOf(input, present) : undefined;
-    const target = speaker && find(speaker, present);
-    const isFound = target !== undefined && "present" in target;
-    // A port conflict would split the group, and Services that request nothing would have moved in vain.
-    if (isFound && (asking.length === present.length || canMoveTogether(target, present))) send(present, target);
-    else
-      for (const one of asking)
-        targets.set(one, (!isFound && target) || disagreement(input, one, first?.address ?? ""));
+    const target = speaker && forAll(find(speaker, present), present);
+    if (target !== undefined && "present" in target) send(present, target);
+    else for (const one of asking) targets.set(one, target ?? disagreement(input, one, first?.address ?? ""));
     if (sharers === undefined || "present" in sharers) send(others, sharers);
     else for (const service of others) targets.set(service, sharers);
   }
@@ -284,14 +291,24 @@ const speakerOf = (input: SharingInput, group: readonly Service[]): Service | un
     return !("reason" in request) && group.every((other) => conflictWith(input, request, other) === null);
   });
 
-function hasRoom({ present, joining }: Sharers, group: readonly Service[]): boolean {
-  const taken = new Set([...present, ...joining].flatMap(portsOf));
-  return !group.flatMap(portsOf).some((port) => taken.has(port));
+/** Returns the target if the whole group has room there. A port conflict at the target would split the group. */
+function forAll(target: Sharers | Problem, group: readonly Service[]): Sharers | Problem {
+  if ("reason" in target || group.length === 1) return target;
+  return portConflict([...target.present, ...target.joining], group, target.address) ?? target;
 }
 
-function canMoveTogether(target: Sharers, group: readonly Service[]): boolean {
-  const ports = group.flatMap((service) => [...new Set(portsOf(service))]);
-  return hasRoom(target, group) && new Set(ports).size === ports.length;
+/** Returns the first port of the group that one of `holders`, or an earlier Service of the group, has too. */
+function portConflict(holders: readonly Service[], group: readonly Service[], address: string): Problem | null {
+  const holderOf = new Map(holders.flatMap((holder) => portsOf(holder).map((port) => [port, holder] as const)));
+  for (const service of group)
+    for (const port of portsOf(service)) {
+      const { key } = holderOf.get(port) ?? service;
+      const message = `Service ${key} has ${port.replace(" ", " port ")} of ${address || "the address"}`;
+      if (key !== service.key)
+        return { reason: "SharingConflict", message: `${message}; ${service.key} needs it, too` };
+      holderOf.set(port, service);
+    }
+  return null;
 }
 
 const isAt = (sharers: Sharers, { address }: Request): boolean => address !== "" && address === sharers.address;
@@ -309,7 +326,8 @@ function mayJoin(input: SharingInput, sharers: Sharers, request: Request, group:
   }
   // Any address will do, so the group does not wait for one that the Managers may refuse.
   const isAvailable = sharers.vip !== undefined || sharers.address === "";
-  return isAvailable && hasRoom(sharers, group) && agreeIn("namespace") && agreeIn("addressPool");
+  const hasRoom = group.every((service) => portConflict(all, [service], sharers.address) === null);
+  return isAvailable && hasRoom && agreeIn("namespace") && agreeIn("addressPool");
 }
 
 function conflictWith(input: SharingInput, offer: Request, service: Service): Problem | null {

@@ -111,10 +111,7 @@ export function place(service: Requester, family: AddressFamily, addresses: Addr
   const kept = own.find((vip) => fulfils(vip, request, addresses));
   // An AddressPool cannot be deleted while a Vip names it, so the Vip names one only if the Service does.
   if (kept !== undefined)
-    return {
-      candidates: [ranked({ ...kept, addressPool: request.addressPool && kept.addressPool }, "wanted")],
-      problem: null,
-    };
+    return { candidates: [ranked({ ...kept, addressPool: request.addressPool }, "wanted")], problem: null };
   const former = formerAddress(service, family);
   if (former !== undefined && own.length === 0 && request.address === "")
     return { candidates: [], problem: notServed(service, former, notInPool(service, former, addresses.pools)) }; // (P6)

@@ -67,8 +67,8 @@ test("nobody moves for a younger Service's request, against one's own, or for a 
   }
 });
 
-test.each(["a", "b"])("a move to a shared address goes on if only the status of %s was written", async (name) => {
-  await share();
+/** Lets a, b and c move to the address of "host", and restarts the controller as if only one status had been written. */
+async function interruptMove(name: string): Promise<void> {
   await scene.create(onPort("host", 443, { [METALLB]: "k", [ADDRESSES]: SECOND }));
   const before = new Map(["a", "b", "c"].map((one) => [one, scene.service(one)!.ingress]));
   const [vip] = (await scene.objects("Vip")).filter((one) => one.vip?.address === FIRST);
@@ -79,8 +79,21 @@ test.each(["a", "b"])("a move to a shared address goes on if only the status of 
   for (const [one, former] of before)
     scene.api.patch(`${SERVICES}/${one}`, { status: { loadBalancer: { ingress: former } } });
   await scene.startController();
+}
+
+test.each(["a", "b"])("a move to a shared address goes on if only the status of %s was written", async (name) => {
+  await share();
+  await interruptMove(name);
   expect(statuses("a", "b", "c")).toEqual(Array(3).fill(`InForce ${SECOND}`));
   expect(changes()).toHaveLength(3 + 2);
+});
+
+test("an interrupted move goes on although a Service with another request has taken the key", async () => {
+  await share();
+  await scene.create(onPort("guest", 82, { [ADDRESSES]: SPARE }));
+  await annotate("guest", KEY);
+  await interruptMove("a");
+  expect(statuses("a", "b", "c")).toEqual(Array(3).fill(`InForce ${SECOND}`));
 });
 
 test("nobody follows the oldest Service to an address at which its port is taken", async () => {
@@ -88,6 +101,16 @@ test("nobody follows the oldest Service to an address at which its port is taken
   await scene.create(onPort("host", 53, { [METALLB]: "k", [ADDRESSES]: SECOND }));
   await annotate("a", { [ADDRESSES]: SECOND });
   expect([statuses("a", "b"), changes()]).toEqual([[`SharingConflict ${FIRST}`, `InForce ${FIRST}`], []]);
+  expect(scene.service("a")?.conditions[0]?.message).toContain(`default/host has TCP port 53 of ${SECOND}`);
+});
+
+test("Services that all request an address at which one port is taken stay together, and can withdraw", async () => {
+  await share();
+  await scene.create(onPort("host", 53, { [METALLB]: "k", [ADDRESSES]: SECOND }));
+  for (const name of ["c", "b", "a"]) await annotate(name, { [ADDRESSES]: SECOND });
+  expect(statuses("a", "b", "c")).toEqual(Array(3).fill(`SharingConflict ${FIRST}`));
+  for (const name of ["c", "b", "a"]) await annotate(name, { [ADDRESSES]: FIRST });
+  expect([statuses("a", "b", "c"), changes()]).toEqual([Array(3).fill(`InForce ${FIRST}`), []]);
 });
 
 test.each([53, 81])("nobody follows two Services to an address at which port %i is taken", async (port) => {
@@ -111,6 +134,40 @@ test("an older Service that takes the key moves nobody against a request", async
   await scene.create(onPort("b", 80, { ...KEY, [ADDRESSES]: SECOND }), onPort("c", 81, KEY));
   await annotate("a", { [METALLB]: null, ...KEY });
   expect([statuses("b", "c"), changes()]).toEqual([Array(2).fill(`InForce ${SECOND}`), []]);
+});
+
+test.each([
+  ["it", 80, 443],
+  ["another Service at its address", 53, 81],
+])("an older Service that takes the key moves nobody if %s has one of their ports", async (_, own, other) => {
+  await start();
+  const atFirst = { [METALLB]: "k", [ADDRESSES]: FIRST };
+  await scene.create(onPort("a", own, atFirst), onPort("other", other, atFirst));
+  await scene.create(onPort("b", 80, { ...KEY, [ADDRESSES]: SECOND }), onPort("c", 81, KEY));
+  await annotate("b", { [ADDRESSES]: null });
+  await annotate("a", { [METALLB]: null, ...KEY });
+  expect([statuses("b", "c"), changes()]).toEqual([Array(2).fill(`InForce ${SECOND}`), []]);
+});
+
+test("a Service that requests nothing does not report that the oldest one's request is refused", async () => {
+  await start([FIRST, FIRST_V6]);
+  await scene.create(dual("a", 53, KEY), dual("b", 80, KEY));
+  expect(scene.statusOf("b")).toBe(`NoNodes ${FIRST} ${FIRST_V6}`); // this site's hosts have no IPv6 backends
+  await annotate("a", { [POOL]: "spare" }); // it has no IPv6 address
+  expect(statuses("a", "b")).toEqual([`Refused ${SPARE} ${FIRST_V6}`, `NoNodes ${SPARE} ${FIRST_V6}`]);
+});
+
+test.each([
+  ["alone", "a", {}, []],
+  ["with Ananta's key", "a", KEY, ["b"]],
+  ["as the younger one with MetalLB's key", "b", { [METALLB]: "k" }, ["b"]],
+])("a Service that names its pool later, %s, keeps an address that leaves the pool", async (_, name, key, others) => {
+  await start();
+  await scene.create(onPort("a", 53, key), ...others.map((other) => onPort(other, 80, key)));
+  await annotate(name, { [POOL]: "public" });
+  await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool: { addresses: [SECOND] } }]));
+  await scene.site.advance(31_000);
+  expect([await scene.addresses(), changes()]).toEqual([[FIRST], []]);
 });
 
 test.each([{ [POOL]: "spaer" }, { [ADDRESSES]: "x" }])("the wrong request %j leaves the Vip as it is", async (typo) => {
