@@ -89,15 +89,20 @@ export function hopsOf(record: FlowRecord, muxes: readonly MuxRecord[]): readonl
   ];
 }
 
-function muxHops({ mux }: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop[] {
+function muxHops({ mux, client }: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop[] {
   if (muxes.length === 0)
     return mux === "" ? [] : [{ hop: "mux", name: mux, found: "sent the first packet to the host" }];
+  // A MUX misses what its kernel forwards before a capture begins, and while the process is late.
+  const hasMissed = forwardedBy(muxes) < client.packets;
   return muxes.map(({ name, packets, countsAll, resetAtMs }) => {
-    const count = countsAll ? packetsText(packets) : packets === 0 ? "packets" : `at least ${packetsText(packets)}`;
+    const atLeast = packets === 0 ? "packets" : `at least ${packetsText(packets)}`;
+    const count = countsAll && !hasMissed ? packetsText(packets) : atLeast;
     const reset = resetAtMs === null ? "" : ", and reset the client's connection";
     return { hop: "mux", name, found: `passed ${count} on to the host${reset}` };
   });
 }
+
+const forwardedBy = (muxes: readonly MuxRecord[]): number => muxes.reduce((sum, { packets }) => sum + packets, 0);
 
 /**
  * Compares the packet counts of MUXes and host. Null: a MUX has evicted the flow, its eBPF program has forwarded
@@ -106,7 +111,7 @@ function muxHops({ mux }: FlowRecord, muxes: readonly MuxRecord[]): readonly Hop
 export function ledgerOf(record: FlowRecord, muxes: readonly MuxRecord[]): string | null {
   const { client, dropped, openedAtMs, firstPacketAtMs } = record;
   if (muxes.length === 0 || muxes.some(({ countsAll }) => !countsAll) || openedAtMs === firstPacketAtMs) return null;
-  const forwarded = muxes.reduce((sum, { packets }) => sum + packets, 0);
+  const forwarded = forwardedBy(muxes);
   const lost = forwarded - client.packets;
   if (lost < 0) return null;
   if (lost > 0) return `${lost} of ${forwarded} packets were lost between MUX and host`;

@@ -53,6 +53,14 @@ describe("ports that were used twice", () => {
     expect(JSON.parse((await site.run(command)).out), "no handshake seen").toMatchObject({ ledger: null });
   });
 
+  test("call the MUX's count a minimum if the host has got more packets", async () => {
+    const { site, newest } = await start();
+    site.reportFlows([{ ...newest, client: { ...newest.client, packets: 12 } }]);
+    const { out } = await site.run(command);
+    expect(out).toContain("passed at least 10 packets on to the host");
+    expect(JSON.parse(out)).toMatchObject({ ledger: null });
+  });
+
   test("have the MUX's newest reset only in the newest connection", async () => {
     const { site, firstMs } = await start();
     site.answer(operator.explainFlow, { muxes: [{ ...mux, hasReset: true, resetMsAgo: 1_000 }] });
