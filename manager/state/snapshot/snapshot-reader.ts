@@ -254,7 +254,7 @@ function readLine(state: State, line: Exclude<Line, EndLine>): void {
     case "owned": {
       const space = state.snat.openForReading(line[1], line[2]);
       for (const [range, count, dip, granted] of line[3]) state.snat.assign(space, range, count, dip, granted);
-      space.cursor = FIRST_RANGE; // `take` has moved the cursor; a "cursor" line follows if it was elsewhere
+      space.cursor = FIRST_RANGE; // `assign` has moved the cursor; a "cursor" line follows if it was elsewhere
       return;
     }
     case "quarantine": {

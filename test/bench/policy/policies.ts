@@ -20,7 +20,7 @@ import type { Random } from "../../../lib/core/random.js";
 import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 
-export type PortPolicy = Pick<PortReserve, "step" | "granted" | "refused" | "abandoned">;
+export type PortPolicy = Pick<PortReserve, "step" | "succeeded" | "refused" | "abandoned">;
 
 export type PolicyName = "static" | "on-demand" | "early-refill";
 
@@ -86,7 +86,7 @@ class AskingPolicy implements PortPolicy {
     });
   }
 
-  granted(dipId: DipId): void {
+  succeeded(dipId: DipId): void {
     this.#open.delete(dipId);
   }
 
