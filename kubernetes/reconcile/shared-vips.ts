@@ -219,11 +219,16 @@ function sharersOf(input: SharingInput, all: readonly Claimant[], staying: reado
   const labelled = owner?.service ?? { ...first, sharingKey: null, optionalSharingKey: null };
   // The Vip keeps its pool during a request for another address: nothing else may show the pool of its address.
   const unchanged = { addresses: [], addressPool: vip?.addressPool || null };
-  // A Vip that names a pool fulfils requests for that pool even after its address has been taken out of it.
-  const { addressPool = null } = staying.find((one) => one.acceptsAddress && one.service.addressPool)?.service ?? {};
-  const requester = { ...labelled, ingress: first.ingress, ...(owner?.acceptsAddress ? { addressPool } : unchanged) };
+  const accepted = vip && { addressPool: poolToName(vip, staying) };
+  const requester = { ...labelled, ingress: first.ingress, ...(owner?.acceptsAddress ? accepted : unchanged) };
   const placement = placeFor(input, requester, vip ? [vip] : []);
   return { ...placement, address, addressPool: vip?.addressPool ?? "", labelled, vip, present, joining: [] };
+}
+
+/** A Vip that names a pool fulfils requests for that pool even after its address has been taken out of it. */
+function poolToName(vip: StoredVip, staying: readonly Claimant[]): string | null {
+  const requested = staying.flatMap(({ acceptsAddress, service }) => (acceptsAddress && service.addressPool) || []);
+  return requested.includes(vip.addressPool) ? vip.addressPool : (requested[0] ?? null);
 }
 
 function chooseTargets(input: SharingInput, services: readonly Service[], current: Current) {
@@ -303,9 +308,9 @@ function portConflict(holders: readonly Service[], group: readonly Service[], ad
   for (const service of group)
     for (const port of portsOf(service)) {
       const { key } = holderOf.get(port) ?? service;
-      const message = `Service ${key} has ${port.replace(" ", " port ")} of ${address || "the address"}`;
-      if (key !== service.key)
-        return { reason: "SharingConflict", message: `${message}; ${service.key} needs it, too` };
+      const [what, where] = [port.replace(" ", " port "), address || "the requested address"];
+      const message = `Services ${key} and ${service.key} would both have ${what} of ${where}`;
+      if (key !== service.key) return { reason: "SharingConflict", message };
       holderOf.set(port, service);
     }
   return null;

@@ -101,7 +101,9 @@ test("nobody follows the oldest Service to an address at which its port is taken
   await scene.create(onPort("host", 53, { [METALLB]: "k", [ADDRESSES]: SECOND }));
   await annotate("a", { [ADDRESSES]: SECOND });
   expect([statuses("a", "b"), changes()]).toEqual([[`SharingConflict ${FIRST}`, `InForce ${FIRST}`], []]);
-  expect(scene.service("a")?.conditions[0]?.message).toContain(`default/host has TCP port 53 of ${SECOND}`);
+  expect(scene.service("a")?.conditions[0]?.message).toContain(
+    `host and default/a would both have TCP port 53 of ${SECOND}`,
+  );
 });
 
 test("Services that all request an address at which one port is taken stay together, and can withdraw", async () => {
@@ -168,6 +170,17 @@ test.each([
   await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool: { addresses: [SECOND] } }]));
   await scene.site.advance(31_000);
   expect([await scene.addresses(), changes()]).toEqual([[FIRST], []]);
+});
+
+test("a Service keeps an address that has changed its pool when another one there names the new pool", async () => {
+  await start();
+  const annotations = { [METALLB]: "k", [POOL]: "public" };
+  await scene.create(onPort("a", 53, annotations), onPort("b", 80, annotations));
+  await scene.run(scene.operator.apply([{ metadata: { name: "public" }, addressPool: { addresses: [SECOND] } }]));
+  await scene.run(prepareSite(scene.operator, [], { spare: { addresses: [SPARE, FIRST], automatic: false } }));
+  await annotate("a", { [POOL]: "spare" });
+  await scene.site.advance(31_000);
+  expect([statuses("a", "b"), changes()]).toEqual([Array(2).fill(`InForce ${FIRST}`), []]);
 });
 
 test.each([{ [POOL]: "spaer" }, { [ADDRESSES]: "x" }])("the wrong request %j leaves the Vip as it is", async (typo) => {
