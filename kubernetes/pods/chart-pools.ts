@@ -100,5 +100,9 @@ export async function applyPools(client: ObjectClient, pools: ChartPools): Promi
     if (back.length > 0) await client.apply(back);
     throw caught;
   }
-  await Promise.all(deletions);
+  await Promise.all(deletions).catch((caught: unknown) => {
+    const { code, message } = AnantaError.from(caught);
+    const remedy = "keep the pool in the values, or remove the annotations that name it";
+    throw code === "FAILED_PRECONDITION" ? new AnantaError(code, `${message}; ${remedy}`) : caught;
+  });
 }

@@ -291,7 +291,9 @@ test("the chart's pools can be renamed under their Services, and one that a Serv
   const own = { addresses: [OWN], namespaces: ["shop"] };
   await scene.run(prepareSite(scene.operator, [OTHER], { own }));
   await scene.create(at("shop/web"), at("guest/named", { [POOL]: "kubernetes" }));
-  await expect(scene.run(prepareSite(scene.operator, [], { renamed: own }))).rejects.toThrow("guest-named");
+  await expect(scene.run(prepareSite(scene.operator, [], { renamed: own }))).rejects.toThrow(
+    /guest-named.*keep the pool/,
+  );
   const names = (await scene.objects("AddressPool")).map(({ metadata }) => metadata?.name);
   expect([names, statuses("web", "named")]).toEqual([["kubernetes", "public", "renamed"], inForce(OWN, OTHER)]);
 });
