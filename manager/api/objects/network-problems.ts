@@ -13,14 +13,14 @@ const VIPS_NAMED_MAX = 10;
 const problemOf = (vip: VipObject, state: StateMachine): string | null =>
   whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? null;
 
-/** Fills `networkProblems` and `soleMuxes` of the cluster status. Yields after each VIP that has a placement. */
+/** Fills `networkProblems` and `soleMuxes` of the cluster status. Yields after each VIP. */
 export function* findNetworkProblems(
   state: StateMachine,
   tenant: string | null,
   { networkProblems, soleMuxes }: { readonly networkProblems: string[]; readonly soleMuxes: string[] },
 ): Generator<void, void> {
   for (const vip of state.objects("Vip", tenant)) {
-    if (!isVip(vip) || vip.deleting || vip.spec.adminState === "down" || state.placed(vip.vipId) === null) continue;
+    if (!isVip(vip) || vip.deleting || vip.spec.adminState === "down") continue;
     const room = VIPS_NAMED_MAX - networkProblems.length;
     const problem = room >= 0 ? problemOf(vip, state) : null;
     if (problem !== null)

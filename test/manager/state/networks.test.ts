@@ -115,6 +115,31 @@ describe("an address", () => {
     expect(at.places(ADDRESSES.dmz)).not.toMatch(/s3|all/);
   });
 
+  test.each([
+    ["10.0.0.255", {}, "it is the broadcast address of 10.0.0.0/24"],
+    ["10.30.0.255", {}, "it is the broadcast address of 10.30.0.0/24"],
+    ["fd00:30::", {}, "it is the routers' anycast address of fd00:30::/64"],
+    ["10.0.0.60", { interfaces: ["eth1"] }, "its subnet is at eth0, but its AddressPool names eth1"],
+    ["10.30.0.60", { muxes: ["s2"], interfaces: ["eth0"] }, "its subnet is at eth2, but its AddressPool names eth0"],
+  ])("such as %s with %j is not in force, because no neighbour asks for it there", (address, announce, reason) => {
+    const { site, status, found } = scene();
+    if (Object.keys(announce).length > 0) site.configure(addressPool(address, announce));
+    site.configure(vip("odd", address, { rules: [] }));
+    const message = `no MUX can announce ${address}: ${reason}`;
+    expect(status("odd")?.conditions?.[0]).toMatchObject({ status: false, reason: "CannotAnnounce", message });
+    expect(found().networkProblems).toEqual([`VIP default/odd: ${message}`]);
+  });
+
+  test.each([
+    ["layer2", "10.0.0.0"],
+    ["layer2", "fd00:30::ffff:ffff:ffff:ffff"],
+    ["bgp", "10.30.0.255"],
+  ])("is in force with %s although %s is at an end of a subnet", (routes, address) => {
+    const { site, status } = scene(routes);
+    site.configure(vip("odd", address, { rules: [] }));
+    expect(status("odd")?.phase).toBe("Ready");
+  });
+
   test("in no subnet is in force unless the router fails to send it", () => {
     const { declare, status } = scene();
     declare(2, { faults: [{ address: ip(ADDRESSES.far), cause: "path" }] });
