@@ -102,7 +102,7 @@ export async function applyPools(client: ObjectClient, pools: ChartPools): Promi
   }
   await Promise.all(deletions).catch((caught: unknown) => {
     const { code, message } = AnantaError.from(caught);
-    const remedy = "keep the pool in the values, or remove the annotations that name it";
+    const remedy = "keep the pool in the values, or remove the annotations and addressPool fields that name it";
     throw code === "FAILED_PRECONDITION" ? new AnantaError(code, `${message}; ${remedy}`) : caught;
   });
 }

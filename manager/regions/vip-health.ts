@@ -38,7 +38,10 @@ export interface MemberChange {
   readonly sinceMs: number;
 }
 
-type Facts = Pick<StateMachine, "memberHealth" | "memberUpSinceMs" | "muxItemsOf" | "muxes" | "placed" | "withdrawal">;
+type Facts = Pick<
+  StateMachine,
+  "memberHealth" | "memberUpSinceMs" | "muxItemsOf" | "muxes" | "placed" | "misfit" | "withdrawal"
+>;
 
 export function vipHealth(vip: VipObject, state: Facts): VipHealth {
   const { tenant } = vip.ref;

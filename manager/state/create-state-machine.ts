@@ -154,6 +154,7 @@ export function createStateMachine(): InspectableStateMachine {
     },
     vip: (id) => state.objects.vipById(id),
     placed: (id) => state.placements.of(id),
+    misfit: (id) => state.placements.misfit(id),
     missingRoute: (pool, host) => missingRoute(state, pool, host),
     vipAt: (address) => state.objects.vipAt(address),
     withAddresses: (objects) => chooseAddresses(state, objects, new Problems()),

@@ -21,6 +21,7 @@ import type { AnyStoredObject, Dip, PoolObject, Stored, VipObject } from "./obje
 import type { Version } from "../../lib/objects/differences.js";
 import type { AddressPoolSpec } from "../../lib/objects/address-pool.js";
 import type { ApplyObject, ObjectKind, ObjectRef } from "../../lib/objects/kinds.js";
+import type { Misfit } from "./addresses/misfit.js";
 import type { AddressUsage } from "./addresses/pools.js";
 import type { Rest } from "./addresses/taken-addresses.js";
 import type { VipSpec } from "../../lib/objects/vip.js";
@@ -119,6 +120,8 @@ export interface StateMachine {
   restingAddresses(): readonly Rest[];
   /** Where a VIP is announced; null: by every MUX, as its settings say. */
   placed(id: VipId): PlacedVip | null;
+  /** Why the VIP's address does not fit the layer-2 network on which it is announced; null: it fits. */
+  misfit(id: VipId): Misfit | null;
   /** A network with clients of the pool to which the host has no route; null: there is none. */
   missingRoute(pool: PoolObject, host: Host): string | null;
   /** See `Behaviour.statusRevision`; 0 for a kind without one. */

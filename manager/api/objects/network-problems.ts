@@ -11,9 +11,9 @@ import { whyUnannounced } from "./status.js";
 const VIPS_NAMED_MAX = 10;
 
 const problemOf = (vip: VipObject, state: StateMachine): string | null =>
-  whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? null;
+  whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? state.misfit(vip.vipId)?.reason ?? null;
 
-/** Fills `networkProblems` and `soleMuxes` of the cluster status. Yields after each VIP. */
+/** Fills `networkProblems` and `soleMuxes` of the cluster status. Yields after each VIP that it examines. */
 export function* findNetworkProblems(
   state: StateMachine,
   tenant: string | null,
@@ -21,6 +21,7 @@ export function* findNetworkProblems(
 ): Generator<void, void> {
   for (const vip of state.objects("Vip", tenant)) {
     if (!isVip(vip) || vip.deleting || vip.spec.adminState === "down") continue;
+    if (state.placed(vip.vipId) === null && state.misfit(vip.vipId) === null) continue;
     const room = VIPS_NAMED_MAX - networkProblems.length;
     const problem = room >= 0 ? problemOf(vip, state) : null;
     if (problem !== null)

@@ -1,20 +1,15 @@
 /** Says whether the MUXes can announce a VIP on its network, and whether its hosts can answer there. */
 import { familyOf } from "../../../lib/core/address.js";
-import { numberOf, sizeOf, wholePrefix } from "../../../lib/core/address-range.js";
-import type { IpAddress } from "../../../lib/core/brands.js";
 import { listed } from "../../../lib/core/listed.js";
-import { parsePrefix } from "../../../lib/core/prefix.js";
 import { type AddressFault, ALL_ROUTED } from "../../../lib/dataplane/placement.js";
-import type { Mux } from "../hosts-and-muxes.js";
 import type { VipObject } from "../objects.js";
 import type { StateMachine } from "../state-machine.js";
 import { isPool } from "../vip-map.js";
-import { isInSubnet, subnetsOf } from "./placement.js";
 
 export interface Reach {
   /** MUXes that can announce the VIP now. Also empty for a VIP without a placement, which every MUX announces. */
   readonly muxes: readonly string[];
-  /** Why no MUX can announce the VIP; null: one can, the VIP has no placement, or all live MUXes are drained. */
+  /** Why no MUX can announce the VIP. Null also if all live MUXes are drained, which has its own condition. */
   readonly problem: string | null;
   /** True if the only evidence of `problem` is lost test packets. A firewall may drop those and let clients pass. */
   readonly isUnsure?: boolean;
@@ -22,19 +17,21 @@ export interface Reach {
   readonly lacksSession?: boolean;
 }
 
-export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<StateMachine, "placed" | "muxes">): Reach {
-  const places = state.placed(vipId)?.placement.places;
-  const live = state.muxes().filter((mux) => mux.state === "live");
+export function reachOf(
+  { vipId, spec: { address } }: VipObject,
+  state: Pick<StateMachine, "placed" | "misfit" | "muxes">,
+): Reach {
   const none = (why: string): Reach => ({ muxes: [], problem: `no MUX can announce ${address}: ${why}` });
-  const [any] = live;
-  const misfit = !places && any?.networks?.routes === "layer2" ? misfitAt(any, address) : null;
-  if (misfit !== null) return none(misfit);
+  const misfit = state.misfit(vipId);
+  if (misfit?.isFatal) return none(misfit.reason);
+  const places = state.placed(vipId)?.placement.places;
+  const live = places ? state.muxes().filter((mux) => mux.state === "live") : [];
   if (!places || live.every(({ drain }) => drain !== undefined)) return { muxes: [], problem: null };
   if (places.length === 0) return none("none is on its network and fits spec.announce of its AddressPool");
   const muxes: string[] = [];
   const obstacles: string[] = [];
   let lacksSession = false;
-  for (const { mux: name, layer2, interfaces, routers } of places) {
+  for (const { mux: name, interfaces, routers } of places) {
     const mux = live.find((each) => each.name === name);
     const cause: AddressFault["cause"] | undefined = mux?.networks?.faults.find(
       (each) => each.address === address,
@@ -47,9 +44,7 @@ export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<Sta
           "it is in no subnet of the MUXes, and their router does not send it to them; choose another address, or add a route",
         ),
       };
-    const unfit = mux && layer2 ? misfitAt(mux, address, interfaces[0]) : null;
     if (mux === undefined) obstacles.push(`${name} is not live`);
-    else if (unfit !== null) obstacles.push(unfit);
     else if (mux.drain !== undefined) obstacles.push(`${name} is drained`);
     else if (cause === "link")
       obstacles.push(`${name} cannot use ${listed(interfaces) || "the interface of its routers"}`);
@@ -60,25 +55,7 @@ export function reachOf({ vipId, spec: { address } }: VipObject, state: Pick<Sta
   }
   return muxes.length > 0
     ? { muxes, problem: null }
-    : { ...none(listed([...new Set(obstacles)])), ...(lacksSession && { lacksSession }) };
-}
-
-/** Why no neighbour would ask for the address at this layer-2 interface (default: the uplink); null: one would. */
-function misfitAt({ networks }: Mux, address: IpAddress, name?: string): string | null {
-  const all = networks?.interfaces ?? [];
-  const at = name === undefined ? all[0] : all.find((each) => each.name === name);
-  const isIpv6 = familyOf(address) === "ipv6";
-  const subnets = (at ? subnetsOf(at) : []).filter((subnet) => subnet.includes(":") === isIpv6);
-  const own = subnets.find((subnet) => isInSubnet(address, subnet));
-  if (own !== undefined) {
-    const range = wholePrefix(parsePrefix(own)!); // it is a formatted prefix
-    const isReserved = sizeOf(range) > 2n && numberOf(address) === (isIpv6 ? range.first : range.last);
-    return isReserved ? `it is the ${isIpv6 ? "routers' anycast" : "broadcast"} address of ${own}` : null;
-  }
-  // An interface without a subnet may be a second NIC in the address's network.
-  if (at === undefined || subnets.length === 0) return null;
-  const home = all.find((each) => subnetsOf(each).some((subnet) => isInSubnet(address, subnet)));
-  return home ? `its subnet is at ${home.name}, but its AddressPool names ${at.name}` : null;
+    : { ...none(listed(obstacles)), ...(lacksSession && { lacksSession }) };
 }
 
 /**

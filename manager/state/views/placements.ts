@@ -2,6 +2,7 @@
 import type { VipId } from "../../../lib/core/brands.js";
 import { isEqual } from "../../../lib/core/equal.js";
 import { isOfAllRouted, type Placement } from "../../../lib/dataplane/placement.js";
+import { type Misfit, misfitOf } from "../addresses/misfit.js";
 import { clientSubnets, placementOf } from "../addresses/placement.js";
 import { type AddressPool, poolWith } from "../../../lib/objects/address-pool.js";
 import type { MuxPool } from "../mux-pool.js";
@@ -20,6 +21,7 @@ export class Placements {
   readonly #objects: VipMap;
   readonly #muxes: MuxPool;
   readonly #placed = new Map<VipId, PlacedVip>();
+  readonly #misfits = new Map<VipId, Misfit>();
   /** AddressPools with `spec.announce`. */
   #pools: readonly AddressPool[] = [];
   /** All that placements depend on; null: no VIP can have one. */
@@ -34,6 +36,10 @@ export class Placements {
   /** Returns where the VIP is announced; null: by every MUX, as the MUX's settings say. */
   of(id: VipId): PlacedVip | null {
     return this.#placed.get(id) ?? null;
+  }
+
+  misfit(id: VipId): Misfit | null {
+    return this.#misfits.get(id) ?? null;
   }
 
   /** Reads the MUXes and AddressPools again after a change. Returns true if all VIPs need `update`. */
@@ -56,6 +62,10 @@ export class Placements {
     const before = this.of(id)?.subnets ?? [];
     const address = this.#inputs === null ? undefined : this.#objects.vipById(id)?.spec.address;
     const placement = address && placementOf(address, this.#muxes.all(), poolWith(this.#pools, address)?.spec.announce);
+    const misfit = address ? misfitOf(address, placement || null, this.#muxes.all()) : null;
+    if (!isEqual(misfit, this.misfit(id))) this.revision++;
+    if (misfit === null) this.#misfits.delete(id);
+    else this.#misfits.set(id, misfit);
     if (!address || !placement) return this.#placed.delete(id) && before.length > 0;
     const subnets = placement.places.flatMap((place) => {
       const mux = this.#muxes.named(place.mux)!; // `placementOf` names only these MUXes

@@ -116,18 +116,43 @@ describe("an address", () => {
   });
 
   test.each([
-    ["10.0.0.255", {}, "it is the broadcast address of 10.0.0.0/24"],
-    ["10.30.0.255", {}, "it is the broadcast address of 10.30.0.0/24"],
-    ["fd00:30::", {}, "it is the routers' anycast address of fd00:30::/64"],
-    ["10.0.0.60", { interfaces: ["eth1"] }, "its subnet is at eth0, but its AddressPool names eth1"],
-    ["10.30.0.60", { muxes: ["s2"], interfaces: ["eth0"] }, "its subnet is at eth2, but its AddressPool names eth0"],
-  ])("such as %s with %j is not in force, because no neighbour asks for it there", (address, announce, reason) => {
+    ["10.0.0.255", "it is the broadcast address of 10.0.0.0/24"],
+    ["10.30.0.255", "it is the broadcast address of 10.30.0.0/24"],
+    ["fd00:30::", "it is the routers' anycast address of fd00:30::/64"],
+  ])("such as %s is not in force, because no neighbour asks for it", (address, reason) => {
     const { site, status, found } = scene();
-    if (Object.keys(announce).length > 0) site.configure(addressPool(address, announce));
     site.configure(vip("odd", address, { rules: [] }));
     const message = `no MUX can announce ${address}: ${reason}`;
     expect(status("odd")?.conditions?.[0]).toMatchObject({ status: false, reason: "CannotAnnounce", message });
     expect(found().networkProblems).toEqual([`VIP default/odd: ${message}`]);
+  });
+
+  test.each([
+    ["10.0.0.60", { interfaces: ["eth1"] }, "eth0", "eth1"],
+    ["10.30.0.60", { muxes: ["s2"], interfaces: ["eth0"] }, "eth2", "eth0"],
+  ])("such as %s with %j is in force, and status names the other interface", (address, announce, home, named) => {
+    const { site, status, found } = scene();
+    site.configure(addressPool(address, announce), vip("odd", address, { rules: [] }));
+    const text = `${address} is in a subnet of ${home}, but its AddressPool announces it at ${named}`;
+    expect([status("odd")?.phase, found().networkProblems]).toEqual(["Ready", [`VIP default/odd: ${text}`]]);
+  });
+
+  test.each([[[]], [["10.0.0.129/25"]]])("may be announced at a second NIC with the addresses %j", (addresses) => {
+    const { site, found } = scene();
+    const interfaces = [
+      { name: "eth0", addresses: ["10.0.0.11/24"], routers: [] },
+      { name: "vips", addresses, routers: [] },
+    ];
+    site.ok("none", {
+      kind: "declare-networks",
+      name: "s1",
+      bootId: "s1-boot",
+      routes: "layer2",
+      interfaces,
+      faults: [],
+    });
+    site.configure(addressPool("10.0.0.60", { interfaces: ["vips"] }), vip("odd", "10.0.0.60", { rules: [] }));
+    expect(found().networkProblems).toEqual([]);
   });
 
   test.each([
