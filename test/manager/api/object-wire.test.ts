@@ -144,6 +144,7 @@ describe("the status of a stored object", () => {
     withdrawal: () => null,
     object: () => null,
     placed: () => null,
+    misfit: () => null,
     memberHealth: () => null,
     drainsOf: () => [],
     overloadBackoff: () => null,
