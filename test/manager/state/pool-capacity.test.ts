@@ -3,8 +3,9 @@ import { expect, test, vi } from "vitest";
 import type { LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import { buildMaglevTable, maglevSize } from "../../../lib/dataplane/maglev.js";
+import { encodeHostItem } from "../../../lib/projection/host-item-codec.js";
 import { createStateMachine } from "../../../manager/state/index.js";
-import { itemBytes } from "../../../manager/state/views/item-bytes.js";
+import { ananta } from "../../../proto/gen/wire.js";
 import { pool, Site, vip } from "./fixture.js";
 
 const dips = (count: number) => Array.from({ length: count }, (_, at) => `10.1.${at >> 8}.${at & 255}`);
@@ -96,7 +97,8 @@ test("5,000 members have equal shares, and one more costs a host two lists and a
       sent.filter(({ kind }) => kind === "table"),
       "the next one, and the one in use",
     ).toHaveLength(2);
-    expect(sent.reduce((sum, item) => sum + itemBytes(item), 0)).toBeLessThan(150_000);
+    const encoded = sent.map((item) => ananta.v1.HostItem.encode(encodeHostItem(item)).finish());
+    expect(encoded.reduce((sum, { length }) => sum + length, 0)).toBeLessThan(80_000);
   }
   site.activate();
   expect(new Set(marked.mock.calls.flat()).size, "members whose rows were computed again").toBe(1);
