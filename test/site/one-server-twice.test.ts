@@ -61,7 +61,8 @@ test("each port has its own weight, health and traffic", async () => {
   const counts = await spread();
   expect(Object.keys(counts)).toEqual(["1:7001", "1:7002", "2:7001"]);
   expect(counts["1:7002"]).toBeGreaterThan(2 * counts["1:7001"]!);
-  const metric = trafficMetrics(site.managers.manager(1)).find(({ name }) => name === "ananta_member_up")!;
+  const leader = site.managers.manager(site.managers.leader()!);
+  const metric = trafficMetrics(leader).find(({ name }) => name === "ananta_member_up")!;
   await site.world.run(metric.prepare!());
   expect(metric.read().map(({ labels }) => labels?.["member"])).toEqual([`${A}:7001`, `${A}:7002`, B]);
 

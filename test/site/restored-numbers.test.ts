@@ -124,7 +124,8 @@ it("no read shows a generation of the backup while the first leader begins the e
 it("a MUX that stops after a restore leaves its pool", async () => {
   await restoreFrom(await start(), 2);
   await dbs.site.stopMux(1);
-  expect((await ask(operator.clusterStatus, {})).muxes!.map(({ state }) => state)).toEqual(["left", "live"]);
+  const { muxes } = await ask(operator.clusterStatus, {});
+  expect(muxes!.map(({ name, state }) => `${name!} ${state!}`).sort()).toEqual(["mux-1 left", "mux-2 live"]);
 });
 
 it("a rollback after a restore finds the generation before", async () => {
