@@ -68,7 +68,7 @@ export async function reachableBytes(objects: readonly object[]): Promise<readon
       bytes.set(place, (bytes.get(place) ?? 0) + field(node, "self_size"));
       if (typeOf(node) === "object" && WEAK.test(nameOf(node))) continue;
       const owner = nameOf(node).replace(/^system \/ Context.*/, "closure");
-      const isOwner = typeOf(node) === "object" && !/^(Object|Array|Map|Set)$/.test(owner);
+      const isOwner = typeOf(node) === "object" && !/^(Object|Array|Map|Set|Fifo)$/.test(owner);
       for (const { type, name, to } of edgesOf(node)) {
         const isData = type === "internal" ? INTERNAL_DATA.test(name) : type !== "weak" && name !== "__proto__";
         if (!isData || places.has(to) || /^(code|hidden|object shape)$/.test(typeOf(to))) continue;
