@@ -32,11 +32,11 @@ test.each(["snapshot's sender killed", "snapshot's receiver killed"] as const)("
   expect(trace).toMatch(/crash manager-\d\n.*has struck[^]*state restored from a snapshot/);
 });
 
-test.each([fault("large packets lost", 0, 7_000, 3, [2, 1]), fault("port closed", 0, 7_000, 2, [1, 1])])(
-  "$kind: the leader is replaced",
+test.each([fault("large packets lost", 0, 10_000, 3, [2, 1]), fault("port closed", 0, 10_000, 2, [1, 1])])(
+  "$kind: the leader is replaced within the promised 10 s",
   async (one) => {
-    const { trace } = await run([one], { faultMs: 7_500, clients: QUIET.clients });
-    expect(trace).toMatch(/role=leader/);
+    const { trace } = await run([one], { faultMs: 10_000, clients: QUIET.clients });
+    expect(trace).toMatch(/role=leader[^]*> heal/);
   },
 );
 
