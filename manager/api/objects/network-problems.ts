@@ -11,7 +11,7 @@ import { whyUnannounced } from "./status.js";
 const VIPS_NAMED_MAX = 10;
 
 const problemOf = (vip: VipObject, state: StateMachine): string | null =>
-  whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? state.misfit(vip.vipId)?.reason ?? null;
+  whyUnannounced(vip, state) ?? unroutedHosts(vip, state)?.problem ?? null;
 
 /** Fills `networkProblems` and `soleMuxes` of the cluster status. Yields after each VIP that it examines. */
 export function* findNetworkProblems(
@@ -39,7 +39,7 @@ export function* findNetworkProblems(
 export function networkWarnings({ object }: ApplyObject, state: StateMachine): readonly string[] {
   if (object.kind === "Vip") {
     const vip = state.vipAt(object.spec.address);
-    return [(vip && problemOf(vip, state)) ?? []].flat();
+    return [(vip && (problemOf(vip, state) ?? state.misfit(vip.vipId)?.reason)) ?? []].flat();
   }
   if (object.kind !== "AddressPool" || object.spec.announce === undefined) return [];
   const { announce } = object.spec;

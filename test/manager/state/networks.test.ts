@@ -6,7 +6,7 @@ import { type AddressFault, ALL_ROUTED, type MuxInterface } from "../../../lib/d
 import type { Announce } from "../../../lib/objects/address-pool.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import { addressProblems } from "../../../manager/api/access/own-addresses.js";
-import { findNetworkProblems } from "../../../manager/api/objects/network-problems.js";
+import { findNetworkProblems, networkWarnings } from "../../../manager/api/objects/network-problems.js";
 import { servingMembers } from "../../../lib/dataplane/serving-members.js";
 import { wireObject } from "../../../manager/api/objects/status.js";
 import { warningsOf } from "../../../manager/api/objects/warnings.js";
@@ -130,29 +130,48 @@ describe("an address", () => {
   test.each([
     ["10.0.0.60", { interfaces: ["eth1"] }, "eth0", "eth1"],
     ["10.30.0.60", { muxes: ["s2"], interfaces: ["eth0"] }, "eth2", "eth0"],
-  ])("such as %s with %j is in force, and status names the other interface", (address, announce, home, named) => {
+  ])("such as %s with %j is in force, and apply warns of the other interface", (address, announce, home, named) => {
     const { site, status, found } = scene();
     site.configure(addressPool(address, announce), vip("odd", address, { rules: [] }));
     const text = `${address} is in a subnet of ${home}, but its AddressPool announces it at ${named}`;
-    expect([status("odd")?.phase, found().networkProblems]).toEqual(["Ready", [`VIP default/odd: ${text}`]]);
+    expect([status("odd")?.phase, found().networkProblems]).toEqual(["Ready", []]);
+    expect(networkWarnings(vip("odd", address, { rules: [] }), site.machine)).toEqual([text]);
   });
 
-  test.each([[[]], [["10.0.0.129/25"]]])("may be announced at a second NIC with the addresses %j", (addresses) => {
-    const { site, found } = scene();
-    const interfaces = [
-      { name: "eth0", addresses: ["10.0.0.11/24"], routers: [] },
-      { name: "vips", addresses, routers: [] },
-    ];
+  test.each([[[]], [["10.0.0.129/25"]], [["192.168.5.1/24", "10.0.0.129/25"]]])(
+    "may be announced at a second NIC with the addresses %j",
+    (addresses) => {
+      const { site } = scene();
+      const interfaces = [
+        { name: "eth0", addresses: ["10.0.0.11/24"], routers: [] },
+        { name: "vips", addresses, routers: [] },
+      ];
+      site.ok("none", {
+        kind: "declare-networks",
+        name: "s1",
+        bootId: "s1-boot",
+        routes: "layer2",
+        interfaces,
+        faults: [],
+      });
+      site.configure(addressPool("10.0.0.60", { interfaces: ["vips"] }), vip("odd", "10.0.0.60", { rules: [] }));
+      expect(networkWarnings(vip("odd", "10.0.0.60", { rules: [] }), site.machine)).toEqual([]);
+    },
+  );
+
+  test("is in force if it is the broadcast address only in the networks of some MUXes", () => {
+    const { site, status } = scene();
+    site.configure(vip("odd", "10.0.0.255", { rules: [] }));
+    const interfaces = [{ name: "eth0", addresses: ["10.0.0.13/23"], routers: [] }];
     site.ok("none", {
       kind: "declare-networks",
-      name: "s1",
-      bootId: "s1-boot",
+      name: "s3",
+      bootId: "s3-boot",
       routes: "layer2",
       interfaces,
       faults: [],
     });
-    site.configure(addressPool("10.0.0.60", { interfaces: ["vips"] }), vip("odd", "10.0.0.60", { rules: [] }));
-    expect(found().networkProblems).toEqual([]);
+    expect(status("odd")?.phase).toBe("Ready");
   });
 
   test.each([
