@@ -67,7 +67,7 @@ test("nobody moves for a younger Service's request, against one's own, or for a 
   }
 });
 
-/** Lets a, b and c move to the address of "host", and restarts the controller as if only one status had been written. */
+/** Moves a, b and c to the address of "host", and restarts the controller as if only one status had been written. */
 async function interruptMove(name: string): Promise<void> {
   await scene.create(onPort("host", 443, { [METALLB]: "k", [ADDRESSES]: SECOND }));
   const before = new Map(["a", "b", "c"].map((one) => [one, scene.service(one)!.ingress]));

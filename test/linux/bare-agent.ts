@@ -132,7 +132,7 @@ export class BareAgent {
     this.dataplane.process(batch, nowMs, this.#out);
     this.io.cutsSegments = this.dataplane.encapsulates(nowMs);
     for (let index = 0; index < this.#out.count; index++)
-      if (this.#out.links[index] === HOST_LINK) this.health.receive(this.#out, index, this.#out.tags[index]!, nowMs); // index < count
+      if (this.#out.links[index] === HOST_LINK) this.health.receive(this.#out, index, this.#out.tags[index]!, nowMs);
     this.health.settle(nowMs, this.#out);
     this.#send();
   }
