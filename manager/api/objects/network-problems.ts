@@ -1,6 +1,7 @@
 /** Problems of VIPs with their networks, for `ananta status` and for the warnings of a change. */
 import { parseIpAddress } from "../../../lib/core/address.js";
 import { listed } from "../../../lib/core/listed.js";
+import { type AddressPoolSpec, poolWith } from "../../../lib/objects/address-pool.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
 import { reachOf, unroutedHosts } from "../../state/addresses/reach.js";
 import type { VipObject } from "../../state/objects.js";
@@ -36,7 +37,16 @@ export function* findNetworkProblems(
   }
 }
 
-export function networkWarnings({ object }: ApplyObject, state: StateMachine): readonly string[] {
+/** Why VIPs that exist do not fit the interfaces at which their pool announces them. */
+function misfitsInPool(name: string, spec: AddressPoolSpec, state: StateMachine): readonly string[] {
+  return state.objects("Vip", null).flatMap((vip) => {
+    if (!isVip(vip)) return [];
+    const misfit = state.misfit(vip.vipId);
+    return misfit?.isFatal === false && poolWith([{ name, spec }], vip.spec.address) !== null ? misfit.reason : [];
+  });
+}
+
+export function networkWarnings({ ref, object }: ApplyObject, state: StateMachine): readonly string[] {
   if (object.kind === "Vip") {
     const vip = state.vipAt(object.spec.address);
     return [(vip && (problemOf(vip, state) ?? state.misfit(vip.vipId)?.reason)) ?? []].flat();
@@ -49,9 +59,10 @@ export function networkWarnings({ object }: ApplyObject, state: StateMachine): r
     interfaces: interfaces.map(({ name }) => name),
     routers: interfaces.flatMap(({ routers }) => routers),
   };
-  return (["muxes", "interfaces", "routers"] as const).flatMap((field) => {
+  const ofFields = (["muxes", "interfaces", "routers"] as const).flatMap((field) => {
     const unknown = announce[field].filter((each) => !known[field].includes(parseIpAddress(each) ?? each));
     const others = listed([...new Set(known[field])]) || "none";
     return unknown.length === 0 ? [] : `spec.announce.${field}: the site has no ${listed(unknown)}; it has ${others}`;
   });
+  return [...ofFields, ...misfitsInPool(ref.name, object.spec, state)];
 }

@@ -13,37 +13,50 @@ export interface Misfit {
   readonly isFatal: boolean;
 }
 
-/** Returns null if the address fits at any MUX that announces it, because a lost MUX may have outdated networks. */
-export function misfitOf(address: IpAddress, placement: Placement | null, muxes: readonly Mux[]): Misfit | null {
-  let mildest: Misfit | null = null;
+/** The misfit of an address at each MUX that may announce it, by the MUX's name; null: it fits there. */
+export type Misfits = ReadonlyMap<string, Misfit | null>;
+
+/** Returns null if the address fits at every MUX. */
+export function misfitsOf(address: IpAddress, placement: Placement | null, muxes: readonly Mux[]): Misfits | null {
+  const misfits = new Map<string, Misfit | null>();
   for (const { name, networks } of muxes) {
     const place = placement?.places.find(({ mux }) => mux === name);
     if (networks === undefined || (placement !== null && place === undefined)) continue;
     const isLayer2 = place?.layer2 ?? networks.routes === "layer2";
-    const misfit = isLayer2 ? misfitAt(address, networks.interfaces, place?.interfaces[0]) : null;
-    if (misfit === null) return null;
-    if (mildest === null || !misfit.isFatal) mildest = misfit;
+    misfits.set(name, isLayer2 ? misfitAt(address, networks.interfaces, place?.interfaces[0]) : null);
   }
-  return mildest;
+  return [...misfits.values()].some((misfit) => misfit !== null) ? misfits : null;
+}
+
+/** Only MUXes in service count: the others announce nothing, and their networks may be outdated. */
+export function mildestMisfit(misfits: Misfits, muxes: readonly Mux[]): Misfit | null {
+  const inService = muxes.filter(({ name, state, drain }) => state === "live" && !drain && misfits.has(name));
+  const found = inService.map(({ name }) => misfits.get(name) ?? null);
+  if (found.includes(null)) return null;
+  return found.find((misfit) => misfit?.isFatal === false) ?? found[0] ?? null;
 }
 
 /** `named`: the interface that announces the address. Default: the first one, which is the uplink. */
 function misfitAt(address: IpAddress, all: readonly MuxInterface[], named?: string): Misfit | null {
-  const at = all.find(({ name }) => name === named) ?? all[0];
   const isIpv6 = familyOf(address) === "ipv6";
-  const subnets = (at ? subnetsOf(at) : []).filter((subnet) => subnet.includes(":") === isIpv6);
-  const own = subnets.find((subnet) => isInSubnet(address, subnet));
-  if (own !== undefined) {
-    const range = wholePrefix(parsePrefix(own)!); // it is a formatted prefix
-    const isReserved = sizeOf(range) > 2n && numberOf(address) === (isIpv6 ? range.first : range.last);
-    const reason = `it is the ${isIpv6 ? "routers' anycast" : "broadcast"} address of ${own}`;
-    return isReserved ? { reason, isFatal: true } : null;
-  }
-  // An interface without a subnet, or with a part of the address's subnet, may well be on the address's link.
-  if (at === undefined || subnets.length === 0) return null;
-  const isApart = (subnet: string) => !subnets.some((part) => isInSubnet(part.split("/")[0] as IpAddress, subnet));
-  const home = all.find((each) => subnetsOf(each).some((subnet) => isInSubnet(address, subnet) && isApart(subnet)));
+  const homes = all.flatMap((each) =>
+    subnetsOf(each)
+      .filter((subnet) => isInSubnet(address, subnet))
+      .map((subnet) => ({ name: each.name, subnet, range: wholePrefix(parsePrefix(subnet)!) })),
+  );
+  // Of nested subnets the widest counts, because its clients ask for the ends of the others.
+  const [home] = homes.sort((a, b) => Number(sizeOf(b.range) - sizeOf(a.range)));
   if (home === undefined) return null;
+  if (sizeOf(home.range) > 2n && numberOf(address) === (isIpv6 ? home.range.first : home.range.last))
+    return {
+      reason: `it is the ${isIpv6 ? "routers' anycast" : "broadcast"} address of ${home.subnet}`,
+      isFatal: true,
+    };
+  const at = all.find(({ name }) => name === named) ?? all[0]!; // `home` is one of them
+  const subnets = subnetsOf(at).filter((subnet) => subnet.includes(":") === isIpv6);
+  // An interface without a subnet, or with a part of the address's subnet, may well be on the address's link.
+  const isPart = (subnet: string): boolean => isInSubnet(subnet.split("/")[0] as IpAddress, home.subnet);
+  if (subnets.length === 0 || subnets.some(isPart)) return null;
   const reason = `${address} is in a subnet of ${home.name}, but its AddressPool announces it at ${at.name}`;
   return { reason, isFatal: false };
 }

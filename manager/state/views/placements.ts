@@ -2,7 +2,7 @@
 import type { VipId } from "../../../lib/core/brands.js";
 import { isEqual } from "../../../lib/core/equal.js";
 import { isOfAllRouted, type Placement } from "../../../lib/dataplane/placement.js";
-import { type Misfit, misfitOf } from "../addresses/misfit.js";
+import { mildestMisfit, type Misfit, type Misfits, misfitsOf } from "../addresses/misfit.js";
 import { clientSubnets, placementOf } from "../addresses/placement.js";
 import { type AddressPool, poolWith } from "../../../lib/objects/address-pool.js";
 import type { MuxPool } from "../mux-pool.js";
@@ -21,7 +21,7 @@ export class Placements {
   readonly #objects: VipMap;
   readonly #muxes: MuxPool;
   readonly #placed = new Map<VipId, PlacedVip>();
-  readonly #misfits = new Map<VipId, Misfit>();
+  readonly #misfits = new Map<VipId, Misfits>();
   /** AddressPools with `spec.announce`. */
   #pools: readonly AddressPool[] = [];
   /** All that placements depend on; null: no VIP can have one. */
@@ -39,13 +39,14 @@ export class Placements {
   }
 
   misfit(id: VipId): Misfit | null {
-    return this.#misfits.get(id) ?? null;
+    const misfits = this.#misfits.get(id);
+    return misfits === undefined ? null : mildestMisfit(misfits, this.#muxes.all());
   }
 
   /** Reads the MUXes and AddressPools again after a change. Returns true if all VIPs need `update`. */
   readInputs(): boolean {
     const hasUnsentRoutes = this.#muxes.all().some(({ networks }) => networks?.faults.some(isOfAllRouted));
-    if (this.#placed.size > 0 || hasUnsentRoutes || this.#hadUnsentRoutes) this.revision++;
+    if (this.#placed.size + this.#misfits.size > 0 || hasUnsentRoutes || this.#hadUnsentRoutes) this.revision++;
     this.#hadUnsentRoutes = hasUnsentRoutes;
     this.#pools = [...this.#objects.all("AddressPool")]
       .flatMap(({ ref: { name }, spec, deleting }) => (spec.announce && !deleting ? { name, spec } : []))
@@ -62,10 +63,11 @@ export class Placements {
     const before = this.of(id)?.subnets ?? [];
     const address = this.#inputs === null ? undefined : this.#objects.vipById(id)?.spec.address;
     const placement = address && placementOf(address, this.#muxes.all(), poolWith(this.#pools, address)?.spec.announce);
-    const misfit = address ? misfitOf(address, placement || null, this.#muxes.all()) : null;
-    if (!isEqual(misfit, this.misfit(id))) this.revision++;
-    if (misfit === null) this.#misfits.delete(id);
-    else this.#misfits.set(id, misfit);
+    const misfits = address ? misfitsOf(address, placement || null, this.#muxes.all()) : null;
+    const formerMisfit = this.misfit(id);
+    if (misfits === null) this.#misfits.delete(id);
+    else this.#misfits.set(id, misfits);
+    if (!isEqual(formerMisfit, this.misfit(id))) this.revision++;
     if (!address || !placement) return this.#placed.delete(id) && before.length > 0;
     const subnets = placement.places.flatMap((place) => {
       const mux = this.#muxes.named(place.mux)!; // `placementOf` names only these MUXes

@@ -32,12 +32,14 @@ const addressPool = (address: string, announce: Partial<Announce>): ApplyObject 
   },
 });
 
+const nic = (name: string, ...addresses: string[]): MuxInterface => ({ name, addresses, routers: [] });
+
 function scene(routes = "layer2", level = LEVEL_OF.networks) {
   const site = new Site();
   const { machine } = site;
   site.bootstrap();
   site.ok("none", { kind: "raise-level", level });
-  const declare = (n: number, { inDmz = n < 3, faults = [] as AddressFault[], bootId = `s${n}-boot` } = {}): void => {
+  const usualInterfaces = (n: number, inDmz: boolean): MuxInterface[] => {
     const routers = (address: string) => (routes === "bgp" ? [ip(address)] : []);
     const interfaces: MuxInterface[] = [{ name: "eth0", addresses: [`10.0.0.1${n}/24`], routers: routers("10.0.0.1") }];
     if (inDmz)
@@ -46,6 +48,17 @@ function scene(routes = "layer2", level = LEVEL_OF.networks) {
         addresses: [`10.30.0.1${n}/24`, `fd00:30::1${n}/64`],
         routers: routers("10.30.0.1"),
       });
+    return interfaces;
+  };
+  const declare = (
+    n: number,
+    {
+      inDmz = n < 3,
+      interfaces = usualInterfaces(n, inDmz),
+      faults = [] as AddressFault[],
+      bootId = `s${n}-boot`,
+    } = {},
+  ): void => {
     site.ok("none", { kind: "declare-networks", name: `s${n}`, bootId, routes, interfaces, faults });
   };
   for (const n of [1, 2, 3]) {
@@ -136,42 +149,34 @@ describe("an address", () => {
     const text = `${address} is in a subnet of ${home}, but its AddressPool announces it at ${named}`;
     expect([status("odd")?.phase, found().networkProblems]).toEqual(["Ready", []]);
     expect(networkWarnings(vip("odd", address, { rules: [] }), site.machine)).toEqual([text]);
+    expect(networkWarnings(addressPool(address, announce), site.machine)).toEqual([text]);
   });
 
-  test.each([[[]], [["10.0.0.129/25"]], [["192.168.5.1/24", "10.0.0.129/25"]]])(
-    "may be announced at a second NIC with the addresses %j",
-    (addresses) => {
-      const { site } = scene();
-      const interfaces = [
-        { name: "eth0", addresses: ["10.0.0.11/24"], routers: [] },
-        { name: "vips", addresses, routers: [] },
-      ];
-      site.ok("none", {
-        kind: "declare-networks",
-        name: "s1",
-        bootId: "s1-boot",
-        routes: "layer2",
-        interfaces,
-        faults: [],
-      });
-      site.configure(addressPool("10.0.0.60", { interfaces: ["vips"] }), vip("odd", "10.0.0.60", { rules: [] }));
-      expect(networkWarnings(vip("odd", "10.0.0.60", { rules: [] }), site.machine)).toEqual([]);
-    },
-  );
+  test.each([
+    ["10.0.0.60", [], null],
+    ["10.0.0.60", ["10.0.0.129/25"], null],
+    ["10.0.0.60", ["192.168.5.1/24", "10.0.0.129/25"], null],
+    ["10.0.0.127", ["10.0.0.5/25"], null],
+    ["10.0.0.255", [], "it is the broadcast address of 10.0.0.0/24"],
+    ["10.0.0.255", ["10.0.0.5/25"], "it is the broadcast address of 10.0.0.0/24"],
+  ])("such as %s at a second NIC with the addresses %j has the obstacle %s", (address, addresses, reason) => {
+    const { site, declare } = scene();
+    declare(1, { interfaces: [nic("eth0", "10.0.0.11/24"), nic("vips", ...addresses)] });
+    site.configure(addressPool(address, { interfaces: ["vips"] }), vip("odd", address, { rules: [] }));
+    const warnings = reason === null ? [] : [`no MUX can announce ${address}: ${reason}`];
+    expect(networkWarnings(vip("odd", address, { rules: [] }), site.machine)).toEqual(warnings);
+  });
 
-  test("is in force if it is the broadcast address only in the networks of some MUXes", () => {
-    const { site, status } = scene();
-    site.configure(vip("odd", "10.0.0.255", { rules: [] }));
-    const interfaces = [{ name: "eth0", addresses: ["10.0.0.13/23"], routers: [] }];
-    site.ok("none", {
-      kind: "declare-networks",
-      name: "s3",
-      bootId: "s3-boot",
-      routes: "layer2",
-      interfaces,
-      faults: [],
-    });
-    expect(status("odd")?.phase).toBe("Ready");
+  test.each<[string, (at: ReturnType<typeof scene>) => unknown]>([
+    ["lost", ({ lose }) => lose(3)],
+    ["drained", ({ site }) => site.apply({ kind: "drain-mux", name: "s3", reason: "", force: false })],
+  ])("that is the broadcast address at all MUXes but one is in force until that one is %s", (_, fail) => {
+    const at = scene();
+    at.site.configure(vip("odd", "10.0.0.255", { rules: [] }));
+    at.declare(3, { interfaces: [nic("eth0", "10.0.0.13/23")] });
+    expect(at.status("odd")?.phase).toBe("Ready");
+    fail(at);
+    expect(at.status("odd")?.conditions?.[0]).toMatchObject({ status: false, reason: "CannotAnnounce" });
   });
 
   test.each([
