@@ -39,7 +39,7 @@ await runBenchmark({
   options: { runs: { meaning: "seeds per policy", default: 5, min: 1, max: 50 } },
   run: ({ runs }) => {
     print(
-      "Burst: 50 DIPs with 2 connections/s, five of them with 100/s for 30 s; one destination, which closes first.",
+      "Burst: 50 DIPs with 2 connections/s, five of them with 100/s for 30 s; one destination; 20 s each on average.",
     );
     print(`Of all connections, in percent; median of ${runs} seeds [smallest..largest].`);
     print();

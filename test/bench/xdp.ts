@@ -65,7 +65,7 @@ await runBenchmark({
         times.push(measure(muxes[family], frame, flows));
     }
     const line = (title: string, spreads: readonly Spread[], digits = 0): void =>
-      print(`${title.padEnd(24)}${spreads.map((spread) => spreadText(spread, digits).padEnd(24)).join("")}`.trimEnd());
+      print(`${title.padEnd(28)}${spreads.map((spread) => spreadText(spread, digits).padEnd(24)).join("")}`.trimEnd());
     print(`ns per packet, IPv4 and IPv6, ${runs} runs, median [smallest..largest]`);
     line("minimal encapsulation", [spreadOf(ofMinimal)]);
     for (const [at, { title, times }] of ipv4.entries()) line(title, [times, ipv6[at]!.times].map(spreadOf));

@@ -3,8 +3,7 @@
  *
  *   static        a fixed number of ports per DIP at the start, never more: the default of cloud load balancers
  *   on demand     some ports at the start; more when a connection has found none, and twice as many if that repeats
- *   soon
- *                 (Ananta §3.5.1)
+ *                 soon (Ananta §3.5.1)
  *   early refill  ours: requests more ports before the reserve is used up
  */
 import {

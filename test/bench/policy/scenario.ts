@@ -1,12 +1,13 @@
 /**
- * backends that open TCP connections to one destination, and the fate of these connections. A connection:
+ * Backends that open TCP connections to one destination, and the fate of these connections. A connection:
  *
- *     VM --SYN--> agent --> internet --SYN-ACK--> VM --ACK-->   ... open ...   internet --FIN--> VM --FIN, ACK-->
- *     internet
+ *     backend --SYN--> agent --> internet --SYN-ACK--> backend --ACK--> internet
+ *     ... open ...
+ *     internet --FIN--> backend --FIN, ACK--> internet
  *
- * The destination closes first and keeps TIME-WAIT, so that the port cannot be reused for 65 s. This is the worst case
- * for a DIP with few ports. A connection is *served at once* when its SYN is forwarded immediately. It *waits* when the
- * SYN is held. It *fails* when the SYN was not forwarded within 3 s, or was not held.
+ * An agent that is short of ports reuses those of closed connections, so only open connections exhaust them. A
+ * connection is *served at once* when its SYN is forwarded immediately. It *waits* when the SYN is held. It *fails*
+ * when the SYN was not forwarded within 3 s, or was not held.
  */
 import { assert } from "../../../lib/core/assert.js";
 import type { Ipv4 } from "../../../lib/core/brands.js";
@@ -38,14 +39,15 @@ const FIRST_DIP_WORD = 0x0a000000;
 const DESTINATION = 0xcb007107; // 203.0.113.7
 const DESTINATION_PORT = 443;
 const ROUND_TRIP_MS = 20;
-const LIFE_MEAN_MS = 1_000;
-const LIFE_MAX_MS = 10_000;
+/** A connection lasts for at most this multiple of the mean. */
+const LIFE_SPREAD = 10;
 /** Time in ms for the hosts to start before their backends send packets. */
 const START_MS = 10_000;
 const PATIENCE_MS = 3_000;
 
 export interface Load {
   readonly durationMs: number;
+  readonly lifeMeanMs: number;
   /** New connections per second of the DIP (0..DIPS - 1), `ms` after the start of the load. */
   rate(dip: number, ms: number): number;
 }
@@ -53,11 +55,12 @@ export interface Load {
 /** 50 DIPs with 2 connections a second. Five of them, each on its own host, have 100 a second for 30 s. */
 export const BURST: Load = {
   durationMs: 180_000,
+  lifeMeanMs: 20_000,
   rate: (dip, ms) => (dip % DIPS_PER_HOST === 0 && ms >= 60_000 && ms < 90_000 ? 100 : 2),
 };
 
 /** 0.5 to 25 connections a second, constant for each DIP. */
-export const STEADY: Load = { durationMs: 300_000, rate: (dip) => 0.5 * (1 + dip) };
+export const STEADY: Load = { durationMs: 300_000, lifeMeanMs: 1_000, rate: (dip) => 0.5 * (1 + dip) };
 
 export interface Outcome {
   readonly connections: number;
@@ -143,7 +146,7 @@ class World {
         if (ms >= load.durationMs) return;
         if (random.nextFloat() * rateMax < load.rate(dip, ms)) {
           port = (port + 1) % 60_000;
-          const lifeMs = Math.min(LIFE_MAX_MS, -Math.log(1 - random.nextFloat()) * LIFE_MEAN_MS);
+          const lifeMs = Math.min(LIFE_SPREAD, -Math.log(1 - random.nextFloat())) * load.lifeMeanMs;
           this.#open({ host, dip, port: 1_024 + port, vipPort: 0, lifeMs });
         }
         next();
