@@ -33,7 +33,7 @@ idle computer. ${FOLDER}/COMMIT/ keeps each result and log. A later run measures
   --again          also those that have succeeded
   --print          measure nothing
   --write          write the tables into the pages, once all measurements have run
-  --quick          only show that the benchmarks work, in about 12 minutes; leaves out those without a short form
+  --quick          only show that the benchmarks work, in about 15 minutes; leaves out those without a short form
 
 Measurements, with their minutes on two cores; ${MINUTES} in all:
 ${NAMES.map(rowOf).join("\n")}`;
