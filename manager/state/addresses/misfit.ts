@@ -42,17 +42,20 @@ function misfitAt(address: IpAddress, all: readonly MuxInterface[], named?: stri
   const homes = all.flatMap((each) =>
     subnetsOf(each)
       .filter((subnet) => isInSubnet(address, subnet))
-      .map((subnet) => ({ name: each.name, subnet, range: wholePrefix(parsePrefix(subnet)!) })),
+      .map((subnet) => {
+        const range = wholePrefix(parsePrefix(subnet)!); // it is a formatted prefix
+        const isReserved = sizeOf(range) > 2n && numberOf(address) === (isIpv6 ? range.first : range.last);
+        return { name: each.name, subnet, size: sizeOf(range), isReserved };
+      }),
   );
-  // Of nested subnets the widest counts, because its clients ask for the ends of the others.
-  const [home] = homes.sort((a, b) => Number(sizeOf(b.range) - sizeOf(a.range)));
+  const [home] = homes.sort((a, b) => Number(b.size - a.size));
   if (home === undefined) return null;
-  if (sizeOf(home.range) > 2n && numberOf(address) === (isIpv6 ? home.range.first : home.range.last))
-    return {
-      reason: `it is the ${isIpv6 ? "routers' anycast" : "broadcast"} address of ${home.subnet}`,
-      isFatal: true,
-    };
-  const at = all.find(({ name }) => name === named) ?? all[0]!; // `home` is one of them
+  const role = `the ${isIpv6 ? "routers' anycast" : "broadcast"} address`;
+  if (home.isReserved) return { reason: `it is ${role} of ${home.subnet}`, isFatal: true };
+  const at = all.find(({ name }) => name === named) ?? all[0]!; // `home` is on one of them
+  // The clients of a wider subnet ask for the ends of a nested one, but they may be on another link.
+  const nested = homes.find(({ name, isReserved }) => name === at.name && isReserved);
+  if (nested !== undefined) return { reason: `${address} is ${role} of ${nested.subnet}`, isFatal: false };
   const subnets = subnetsOf(at).filter((subnet) => subnet.includes(":") === isIpv6);
   // An interface without a subnet, or with a part of the address's subnet, may well be on the address's link.
   const isPart = (subnet: string): boolean => isInSubnet(subnet.split("/")[0] as IpAddress, home.subnet);

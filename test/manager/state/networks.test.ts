@@ -156,14 +156,14 @@ describe("an address", () => {
     ["10.0.0.60", [], null],
     ["10.0.0.60", ["10.0.0.129/25"], null],
     ["10.0.0.60", ["192.168.5.1/24", "10.0.0.129/25"], null],
-    ["10.0.0.127", ["10.0.0.5/25"], null],
-    ["10.0.0.255", [], "it is the broadcast address of 10.0.0.0/24"],
-    ["10.0.0.255", ["10.0.0.5/25"], "it is the broadcast address of 10.0.0.0/24"],
-  ])("such as %s at a second NIC with the addresses %j has the obstacle %s", (address, addresses, reason) => {
+    ["10.0.0.127", ["10.0.0.5/25"], "10.0.0.127 is the broadcast address of 10.0.0.0/25"],
+    ["10.0.0.255", [], "no MUX can announce 10.0.0.255: it is the broadcast address of 10.0.0.0/24"],
+    ["10.0.0.255", ["10.0.0.5/25"], "no MUX can announce 10.0.0.255: it is the broadcast address of 10.0.0.0/24"],
+  ])("such as %s at a second NIC with the addresses %j has the warning %s", (address, addresses, warning) => {
     const { site, declare } = scene();
     declare(1, { interfaces: [nic("eth0", "10.0.0.11/24"), nic("vips", ...addresses)] });
     site.configure(addressPool(address, { interfaces: ["vips"] }), vip("odd", address, { rules: [] }));
-    const warnings = reason === null ? [] : [`no MUX can announce ${address}: ${reason}`];
+    const warnings = warning === null ? [] : [warning];
     expect(networkWarnings(vip("odd", address, { rules: [] }), site.machine)).toEqual(warnings);
   });
 
