@@ -88,7 +88,7 @@ export function createStages(parts: {
     stages.snatManagement,
   ];
   proposer.onRoom(() => {
-    for (const stage of byUrgency) stage.poke();
+    for (const stage of byUrgency.toSorted((a, b) => a.priority - b.priority)) stage.poke();
   });
   return stages;
 }

@@ -1,5 +1,5 @@
 /**
- * The leader's stages under 100,000 open SNAT requests, on virtual time. The log is simulated: an entry is committed
+ * The leader's stages with long queues, on virtual time. The log is simulated: an entry is committed
  * 5 ms after its proposal, at most one after the other.
  */
 import { expect, test } from "vitest";
@@ -27,6 +27,23 @@ const NO_RATE = { perSecond: 0, burst: 1 };
 
 const valueOf = ({ command: { kind } }: SubmittedCommand): CommandValue =>
   kind === "allocate-snat" ? { kind: "snat-allocated", blocks: [] } : { kind: "none" };
+
+const grant = (dip: number): Command => ({
+  kind: "allocate-snat",
+  hostId: 1 as HostId,
+  incarnation: 1,
+  dipId: dip as DipId,
+  protocol: 6,
+  ports: 8,
+});
+const hello = (host: number): Command => ({
+  kind: "register-host",
+  name: `host-${host}`,
+  bootId: "0".repeat(32),
+  dips: [],
+  heldRanges: [],
+});
+const change = (at: number): Command => ({ kind: "apply-objects", objects: [pool(`web-${at}`, ["10.0.0.1"])] });
 
 function scene() {
   const { time, clock } = virtualTime();
@@ -103,11 +120,7 @@ function scene() {
 test("a change of configuration overtakes 100,000 queued SNAT requests: only batches in flight are before it", async () => {
   const { time, pipeline, entries, submit } = scene();
   let [granted, refused] = [0, 0];
-  for (let dip = 1; dip <= REQUESTS; dip++)
-    submit(
-      { kind: "allocate-snat", hostId: 1 as HostId, incarnation: 1, dipId: dip as DipId, protocol: 6, ports: 8 },
-      (result) => (result.ok ? granted++ : refused++),
-    );
+  for (let dip = 1; dip <= REQUESTS; dip++) submit(grant(dip), (result) => (result.ok ? granted++ : refused++));
   await time.advance(2 * COMMIT_MS);
   const waiting = pipeline.queued().find(({ name }) => name === "snat-management")?.queued ?? 0;
   expect(waiting).toBeGreaterThan(50_000);
@@ -120,5 +133,43 @@ test("a change of configuration overtakes 100,000 queued SNAT requests: only bat
   expect(entries.findIndex((kinds) => kinds.includes("apply-objects")) - before).toBeLessThanOrEqual(2);
   expect(tookMs).toBeLessThanOrEqual(4 * COMMIT_MS);
   expect(granted).toBeGreaterThan(10_000);
+  pipeline.stop();
+});
+
+test.each([
+  { waiting: "a grant", backlog: "registrations", command: grant, queued: [hello] },
+  { waiting: "a change", backlog: "registrations", command: change, queued: [hello] },
+  { waiting: "a grant", backlog: "changes", command: grant, queued: [change] },
+  { waiting: "a grant", backlog: "registrations and changes", command: grant, queued: [hello, change] },
+])("$waiting is not starved by a backlog of $backlog", async ({ command, queued }) => {
+  const { time, pipeline, entries, submit } = scene();
+  let open = 0;
+  for (const commandOf of queued)
+    for (let at = 1; at <= 1_000; at++) {
+      open++;
+      submit(commandOf(at), () => open--);
+    }
+  for (let at = 1; at <= 5; at++) {
+    await time.advance(2 * COMMIT_MS);
+    const before = entries.length;
+    let entryCount = Infinity;
+    submit(command(at), () => (entryCount = entries.length - before));
+    await time.advance(6 * COMMIT_MS);
+    expect(entryCount).toBeLessThanOrEqual(5);
+  }
+  expect(open).toBeGreaterThan(0);
+  await time.advance(1_000);
+  expect(open).toBe(0);
+  pipeline.stop();
+});
+
+test("a flood of SNAT requests gets at most a third of the batches while changes wait", async () => {
+  const { time, pipeline, entries, submit } = scene();
+  for (let dip = 1; dip <= REQUESTS; dip++) submit(grant(dip), () => undefined);
+  for (let at = 1; at <= 1_000; at++) submit(change(at), () => undefined);
+  await time.advance(40 * COMMIT_MS);
+  const countOf = (kind: string): number => entries.slice(6, 36).filter(([first]) => first === kind).length;
+  expect(countOf("apply-objects")).toBeGreaterThanOrEqual(20);
+  expect(countOf("allocate-snat")).toBeGreaterThan(0);
   pipeline.stop();
 });
