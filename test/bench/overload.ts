@@ -1,8 +1,8 @@
 /**
  * Effect of one tenant's flood of SNAT requests on others. Five Managers and two MUXes run as processes. One tenant
  * keeps 100,000 requests open. An operator applies VIPs and a second tenant requests ports, both at a normal rate,
- * first without the flood, then with it, and then with further hosts that ignore their windows. test/bench/README.md
- * describes the method.
+ * first without the flood, then with it, then with further hosts that ignore their windows, and last while all hosts
+ * move to a new leader. test/bench/README.md describes the method.
  */
 import { once } from "node:events";
 import { join } from "node:path";
@@ -156,7 +156,7 @@ await runBenchmark({
     },
     windows: { meaning: "0: these hosts know no windows, like released agents", default: 1, min: 0, max: 1 },
     ignoring: {
-      meaning: "further hosts that ignore windows and retry times, in the last part",
+      meaning: "further hosts that ignore windows and retry times, in the third part",
       default: 4,
       min: 1,
       max: 64,
@@ -224,6 +224,7 @@ await runBenchmark({
       const watch = setInterval(() => {
         memory.push(Math.max(...site.processes().map(({ pid }) => residentMb(pid))));
       }, MEMORY_EVERY_MS);
+      const { term } = await site.leadership();
       flood.start();
       const flooded = await bystanders.measure({ seconds, who: "both", first: 20_000 });
       clearInterval(watch);
@@ -237,6 +238,9 @@ await runBenchmark({
         "the hosts that ignore their windows were served",
       );
       for (const sender of senders) sender.close();
+      const elections = (await site.leadership()).term - term;
+      await site.transferLeadership();
+      const moving = await bystanders.measure({ seconds, who: "both", first: 60_000 });
       await flood.stop();
       assert(
         agents.every(({ isOver }) => !isOver),
@@ -250,6 +254,8 @@ await runBenchmark({
       tell("ignoring", ignored);
       const read = senders.reduce((sum, { answerCount }) => sum + answerCount, 0);
       print(`    ${senders.length} further hosts sent as fast as they could, and got ${numberText(read)} answers`);
+      tell("new leader", moving);
+      print(`    before that, the flood saw ${elections} elections`);
       const third = Math.max(1, Math.floor(memory.length / 3));
       const mean = (values: readonly number[]): number => values.reduce((sum, one) => sum + one, 0) / values.length;
       print(
@@ -262,9 +268,12 @@ await runBenchmark({
         vipApplyP99Ms: resultNumber(percentile(operator.applyMs, 0.99), 1),
         vipApplyFloodP99Ms: resultNumber(percentile(flooded.applyMs, 0.99), 1),
         vipApplyIgnoringP99Ms: resultNumber(percentile(ignored.applyMs, 0.99), 1),
+        vipApplyMovingP99Ms: resultNumber(percentile(moving.applyMs, 0.99), 1),
         victimGrantAloneP99Ms: resultNumber(percentile(tenant.grantMs, 0.99), 1),
         victimGrantP99Ms: resultNumber(percentile(flooded.grantMs, 0.99), 1),
         victimGrantIgnoringP99Ms: resultNumber(percentile(ignored.grantMs, 0.99), 1),
+        victimGrantMovingP99Ms: resultNumber(percentile(moving.grantMs, 0.99), 1),
+        elections,
       };
     } finally {
       await site.stop();

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { assert } from "../../../lib/core/assert.js";
 import { hex } from "../../../lib/core/hex.js";
+import { CLUSTER_TRANSFER_LEADERSHIP } from "../../../manager/api/methods.js";
 import { ManagerApi, type ApiObject } from "../../../sandbox/control/manager-api.js";
 import { createSiteCertificates } from "../../../sandbox/launcher/site-certificates.js";
 import { childPlans, planSite, PORT_SPAN, type SitePlan, type SiteSettings } from "../../../sandbox/site.js";
@@ -155,6 +156,19 @@ export class ManagerSite {
     const inStep = seen.every((replica) => replica !== null && replica.leader === leader + 1);
     const live = seen[leader]?.muxes.filter(({ state }) => state === "live").length ?? 0;
     return leader >= 0 && inStep && live === this.plan.muxes.length ? leader : null;
+  }
+
+  /** Transfers leadership to the next voter, like `ananta cluster transfer`. Resolves when that is leader. */
+  async transferLeadership(): Promise<void> {
+    const { leader } = await this.leadership();
+    const { endpoints } = this.api;
+    const channel = this.env.network.connect(endpoints[leader]!); // an index of this list
+    try {
+      const nodeId = ((leader + 1) % endpoints.length) + 1;
+      await channel.call(CLUSTER_TRANSFER_LEADERSHIP, { nodeId }, { deadlineMs: READY_MS });
+    } finally {
+      channel.close();
+    }
   }
 
   /** Applies the objects and waits until all MUXes use them. */
