@@ -130,8 +130,8 @@ static void send_request(struct call *call) {
   call->sent_count++;
   if (send(call->socket, text, length, MSG_NOSIGNAL) == length)
     watch(call, EPOLL_CTL_MOD, EPOLLIN);
-  else
-    end(call, "refused");
+  else /* a reset after the handshake, as from a service that dies before `accept`, is no refusal */
+    end(call, errno == ECONNRESET || errno == EPIPE ? "closed" : "refused");
 }
 
 static void start(struct call *call) {
