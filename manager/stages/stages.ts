@@ -80,7 +80,7 @@ export function createStages(parts: {
     hostAgentManagement: new Stage({ ...shared, policy: HOST_AGENT_MANAGEMENT, handle: propose }),
     muxPoolManagement: new Stage({ ...shared, policy: MUX_POOL_MANAGEMENT, handle: propose }),
   };
-  const byUrgency = [
+  const proposing: readonly Stage<string, QueuedSubmission>[] = [
     stages.muxPoolManagement,
     stages.routeManagement,
     stages.hostAgentManagement,
@@ -88,7 +88,7 @@ export function createStages(parts: {
     stages.snatManagement,
   ];
   proposer.onRoom(() => {
-    for (const stage of byUrgency.toSorted((a, b) => a.priority - b.priority)) stage.poke();
+    for (const stage of proposing.toSorted(Stage.byUrgency)) stage.poke();
   });
   return stages;
 }

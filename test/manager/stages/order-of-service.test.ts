@@ -163,6 +163,22 @@ test.each([
   pipeline.stop();
 });
 
+test("a grant is not starved while two other stages are overdue in turn, because a third takes room", async () => {
+  const { time, pipeline, entries, submit } = scene();
+  for (let at = 1; at <= 1_000; at++) {
+    submit(hello(at), () => undefined);
+    submit(change(at), (result) => submit({ kind: "activate", upToIndex: result.index }, () => undefined));
+  }
+  await time.advance(4 * COMMIT_MS);
+  const before = entries.length;
+  submit(grant(1), () => undefined);
+  await time.advance(10 * COMMIT_MS);
+  expect(new Set(entries.slice(before).flat())).toEqual(
+    new Set(["register-host", "apply-objects", "activate", "allocate-snat"]),
+  );
+  pipeline.stop();
+});
+
 test("a flood of SNAT requests gets at most a third of the batches while changes wait", async () => {
   const { time, pipeline, entries, submit } = scene();
   for (let dip = 1; dip <= REQUESTS; dip++) submit(grant(dip), () => undefined);
