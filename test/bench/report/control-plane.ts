@@ -28,9 +28,9 @@ const grants: Section = (figuresOf) => {
       ["etcd puts, lean client", at("lean", 1), at("lean", 256)],
     ],
     [
-      ["p99 in ms", "alone", "while another tenant keeps 100,032 requests open"],
-      ["a grant", text(overload("victimGrantAloneP99Ms")), text(overload("victimGrantP99Ms"))],
-      ["applying a VIP", text(overload("vipApplyP99Ms")), text(overload("vipApplyFloodP99Ms"))],
+      ["p99 in ms", "alone", "while another tenant keeps 100,032 requests open", "and the leader changes"],
+      ["a grant", ...["Alone", "", "Moving"].map((part) => text(overload(`victimGrant${part}P99Ms`)))],
+      ["applying a VIP", ...["", "Flood", "Moving"].map((part) => text(overload(`vipApply${part}P99Ms`)))],
     ],
     [
       ["ports in a simulated burst", "connections that wait, %", "that fail, %"],
