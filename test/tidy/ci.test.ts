@@ -20,11 +20,13 @@ lab 9 random --all
 const standIn = (cases: string): string => `#!/bin/bash
 call="\${0##*/} $*"
 [ "$1" != test ] || call="$call with $ANANTA_TEST_SEED"
+[ "$ANANTA_TEST_CLOCK" != virtual ] || call="\${call/npm test/npm virtual-test}"
 [[ "$(chrt -p $$)" == *IDLE* ]] && notes=idle-calls || notes=calls
 echo "+$call" >>$notes
 trap 'echo "-$call" >>$notes' EXIT
 case "$call" in
   ${cases}
+  "npm virtual-test"*) echo "5 passed, 0 failed" ;;
   "npm test"*) echo "10 passed, 0 failed, 1 skipped" ;;
   "npm run lab"*) echo "2 passed, 0 failed" ;;
 esac
@@ -53,8 +55,11 @@ function checkout(seeds = "") {
       env,
       encoding: "utf8",
     });
-    const events = (read("calls") + read("idle-calls")).split("\n");
-    const calls = events.filter((event) => event.startsWith("+")).map((event) => event.slice(1));
+    const events = read("calls").trimEnd().split("\n");
+    // Calls at the lowest priority come last, and sorted, because their order varies.
+    const calls = [...events, ...read("idle-calls").split("\n").toSorted()]
+      .filter((event) => event.startsWith("+"))
+      .map((event) => event.slice(1));
     return { status, stdout, last: stdout.trimEnd().split("\n").at(-1), events, calls, seeds: read(".ci/seeds") };
   };
 }
@@ -63,19 +68,20 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("runs seed 1 and the listed seeds, whatever the environment says, and adds up the results", () => {
     const { status, stdout, last, calls } = checkout(LISTED)();
     expect(calls.filter((call) => /--seed|--from| with /.test(call))).toEqual([
-      "npm run sim -- --from 1 --seeds 10",
-      "npm run sim -- --from 8 --seeds 1",
       "npm test -- --all with 1",
       "npm test -- --all test/a.test.ts with 7",
       "npm run chaos -- --seed 1 --minutes 0.5",
       "npm run chaos -- --kernel --seed 1 --minutes 0.5",
       "npm run lab -- --seed 1",
       "npm run lab -- --seed 9 random --all",
-      "npm test -- --kernel with 1",
+      "npm run sim -- --from 1 --seeds 10",
+      "npm run sim -- --from 8 --seeds 1",
       "npm run sim -- --kernel --from 1 --seeds 10",
+      "npm test -- --kernel with 1",
+      "npm virtual-test -- --all with 1",
     ]);
     expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
-    expect([status, last]).toEqual([0, "42 passed, 0 failed"]);
+    expect([status, last]).toEqual([0, "47 passed, 0 failed"]);
   });
 
   it("leaves the slow promises to the run with eBPF programs only where that takes place", () => {
@@ -105,7 +111,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "FAIL  guests: exit code 1",
     ]);
     expect(calls.filter((call) => call.startsWith("npm test -- --all"))).toHaveLength(1);
-    expect([status, last, seeds]).toEqual([1, "29 passed, 3 failed", ""]);
+    expect([status, last, seeds]).toEqual([1, "34 passed, 3 failed", ""]);
   });
 
   it("--all lists what fails with its new seed, and the gate then repeats just that", () => {
@@ -122,16 +128,16 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     expect(search.seeds).toContain("simulation 31 # two leaders\n");
     const usual = checkout()().calls;
     expect(run().calls.filter((call) => !usual.includes(call))).toEqual([
-      "npm run sim -- --from 31 --seeds 1",
       `npm test -- --all test/a.test.ts with ${seed}`,
       `npm test -- --all test/f.test.ts with ${seed}`,
       `npm run chaos -- --seed ${seed} --minutes 0.5`,
       `npm run chaos -- --kernel --seed ${seed} --minutes 5`,
       `npm run lab -- --seed ${seed} random --all`,
       `npm run diagnosis -- --seed ${seed}`,
+      "npm run sim -- --from 31 --seeds 1",
+      "npm run sim -- --kernel --from 31 --seeds 1",
       `npm test -- --kernel test/a.test.ts with ${seed}`,
       `npm test -- --kernel test/f.test.ts with ${seed}`,
-      "npm run sim -- --kernel --from 31 --seeds 1",
     ]);
   });
 
@@ -145,6 +151,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm test -- --all --shuffle 5 with 1",
       "npm run lab -- --seed 1 --shuffle 5",
       "npm test -- --kernel --shuffle 5 with 1",
+      "npm virtual-test -- --all --shuffle 5 with 1",
     ]);
   });
 
@@ -176,24 +183,25 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const run = checkout();
     const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
     expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
-    expect(first.last).toBe("2 passed, 1 failed, 10 skipped");
+    expect(first.last).toBe("2 passed, 1 failed, 11 skipped");
     const second = run(["--only", "guests", "--only", "kubernetes"]);
     expect(second.calls.filter((call) => call.startsWith("npm run lab"))).toEqual([
       "npm run lab -- kubernetes --short",
     ]);
-    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 9 skipped"]);
+    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 10 skipped"]);
   });
 
   it("--only fails for a word that no step has", () => {
-    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 12 skipped" });
+    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 13 skipped" });
   });
 
   it("takes Ctrl-C for no failure, although the step ends with a code of its own", () => {
     const run = checkout();
     const first = run(["--all"], `*"chaos -- --seed"*) trap 'exit 1' INT; kill -INT 0 ;;`);
-    expect([first.status, first.seeds, first.calls.at(-1)]).toEqual([130, "", expect.stringContaining("chaos")]);
+    const interrupted = first.events.at(-1)?.slice(1);
+    expect([first.status, first.seeds, interrupted]).toEqual([130, "", expect.stringContaining("chaos")]);
     const rest = run(["--all", "--resume"]);
-    expect(rest.calls).toContain(first.calls.at(-1));
+    expect(rest.calls).toContain(interrupted);
     expect(rest.status).toBe(0);
   });
 
@@ -212,7 +220,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("says that the labs were not run where they cannot run", () => {
     const { stdout, last } = checkout()([], `*"lab down") echo "it needs root"; exit 3 ;;`);
     expect(stdout).toContain("NOT RUN: it needs root");
-    expect(last).toBe("10 passed, 0 failed");
+    expect(last).toBe("15 passed, 0 failed");
   });
 
   it("ends if the build fails", () => {

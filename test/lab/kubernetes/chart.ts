@@ -97,7 +97,7 @@ export async function rollBack(): Promise<void> {
 }
 
 export async function uninstall(): Promise<void> {
-  await on("ctl", `${HELM} uninstall ananta --namespace ${NAMESPACE}`);
+  await on("ctl", `${HELM} uninstall ananta --namespace ${NAMESPACE} --ignore-not-found`);
   await kubectl(`wait pod --all --namespace ${NAMESPACE} --for delete ${TIMEOUT}`);
 }
 

@@ -37,11 +37,17 @@ export const ALL_CHECKS: readonly Check[] = [
   ...INSTALLATION_CHECKS,
 ];
 
+/** The start page needs a cluster without Ananta, which the removal leaves. That saves building another one. */
+const REMOVAL_AND_START: Check = {
+  title: `${REMOVAL_CHECK.title}; then ${START_CHECK.title}`,
+  usesUpSite: true,
+  run: async () => `${await REMOVAL_CHECK.run()}; ${await START_CHECK.run()}`,
+};
+
 export const SHORT_CHECKS: readonly Check[] = [
   ...withEachKind(EVEN_SPREAD, DUAL_STACK),
   EGRESS_CHECK,
   RENDER_CHECK,
   MANIFESTS_CHECK,
-  REMOVAL_CHECK,
-  START_CHECK,
+  REMOVAL_AND_START,
 ];
