@@ -88,7 +88,7 @@ export function createStages(parts: {
     stages.snatManagement,
   ];
   proposer.onRoom(() => {
-    for (const stage of proposing.toSorted(Stage.byUrgency)) stage.poke();
+    for (const stage of proposing.toSorted((a, b) => a.compare(b))) stage.poke();
   });
   return stages;
 }
