@@ -65,16 +65,10 @@ const SHORTENED: Readonly<Record<string, readonly string[]>> = {
   kernel: [...LONGEST, ...WITH_KERNEL.filter((name) => SLOW.includes(name))],
 };
 const LEFT_OUT = (SHORTENED[process.env["ANANTA_TEST_SHORT"] ?? ""] ?? []).map((name) => `test/${name}.test.ts`);
-/** Folders whose tests never wait on the real clock. CI runs them on the processor time that other steps leave. */
-const VIRTUAL = ["dataplane", "manager", "raft", "site"];
-/** "virtual" chooses those folders, and "real" all others. */
-const CLOCK = process.env["ANANTA_TEST_CLOCK"] ?? "";
-const clockOf = (file: string): string =>
-  VIRTUAL.some((name) => file.startsWith(`test/${name}/`)) ? "virtual" : "real";
 const FILES = readdirSync(`${import.meta.dirname}/test`, { recursive: true, encoding: "utf8" })
   .filter((file) => file.endsWith(".test.ts"))
   .map((file) => `test/${file.replaceAll("\\", "/")}`)
-  .filter((file) => !LEFT_OUT.includes(file) && (CLOCK === "" || clockOf(file) === CLOCK));
+  .filter((file) => !LEFT_OUT.includes(file));
 const isSlow = (file: string): boolean => SLOW.some((name) => file === `test/${name}.test.ts`);
 
 function groupOf(file: string): string {
@@ -91,9 +85,6 @@ function projects(group: string, test: object = {}): readonly TestProjectInlineC
   ];
 }
 
-/** Time limit in ms of a test that CI runs at the lowest priority. */
-const IDLE_LIMIT_MS = 3_600_000;
-
 /** The promises once more, with the eBPF programs. It exists only on request, or each file would run twice. */
 const KERNEL: TestProjectInlineConfiguration = {
   extends: true,
@@ -102,14 +93,15 @@ const KERNEL: TestProjectInlineConfiguration = {
     include: WITH_KERNEL.map((name) => `test/${name}.test.ts`),
     setupFiles: ["test/site/kernel/setup.ts"],
     isolate: false,
-    testTimeout: IDLE_LIMIT_MS,
-    hookTimeout: IDLE_LIMIT_MS,
+    // In CI they have only the time that the lab leaves.
+    testTimeout: 3_600_000,
+    hookTimeout: 3_600_000,
     ...loadedByNode,
   },
 };
 
 /** Time limit in ms of a test: a guard against loops. It is above the deadline of `until`, which says more. */
-const LIMIT_MS = CLOCK === "virtual" ? IDLE_LIMIT_MS : 600_000;
+const LIMIT_MS = 600_000;
 
 export default defineConfig({
   test: {

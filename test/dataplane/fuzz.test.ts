@@ -28,7 +28,7 @@ import { SEED } from "../packet/packet-kit.js";
 
 /** Number of packets for each data plane. */
 const PACKETS = Math.ceil(Number(process.env["ANANTA_FUZZ_PACKETS"] ?? 100_000) / 100) * 50;
-const timeout = Math.max(3_600_000, PACKETS / 2);
+const timeout = Math.max(120_000, PACKETS / 2);
 const BATCH = 50;
 
 /** A packet with up to four changed bytes, sometimes truncated or extended. Its IP checksum is usually valid. */

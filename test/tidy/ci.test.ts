@@ -20,13 +20,11 @@ lab 9 random --all
 const standIn = (cases: string): string => `#!/bin/bash
 call="\${0##*/} $*"
 [ "$1" != test ] || call="$call with $ANANTA_TEST_SEED"
-[ "$ANANTA_TEST_CLOCK" != virtual ] || call="\${call/npm test/npm virtual-test}"
 [[ "$(chrt -p $$)" == *IDLE* ]] && notes=idle-calls || notes=calls
 echo "+$call" >>$notes
 trap 'echo "-$call" >>$notes' EXIT
 case "$call" in
   ${cases}
-  "npm virtual-test"*) echo "5 passed, 0 failed" ;;
   "npm test"*) echo "10 passed, 0 failed, 1 skipped" ;;
   "npm run lab"*) echo "2 passed, 0 failed" ;;
 esac
@@ -78,10 +76,9 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm run sim -- --from 8 --seeds 1",
       "npm run sim -- --kernel --from 1 --seeds 10",
       "npm test -- --kernel with 1",
-      "npm virtual-test -- --all with 1",
     ]);
     expect(stdout).toMatch(/^ +\d+ s {2}guests +2 passed, 0 failed$/m);
-    expect([status, last]).toEqual([0, "47 passed, 0 failed"]);
+    expect([status, last]).toEqual([0, "42 passed, 0 failed"]);
   });
 
   it("leaves the slow promises to the run with eBPF programs only where that takes place", () => {
@@ -111,7 +108,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "FAIL  guests: exit code 1",
     ]);
     expect(calls.filter((call) => call.startsWith("npm test -- --all"))).toHaveLength(1);
-    expect([status, last, seeds]).toEqual([1, "34 passed, 3 failed", ""]);
+    expect([status, last, seeds]).toEqual([1, "29 passed, 3 failed", ""]);
   });
 
   it("--all lists what fails with its new seed, and the gate then repeats just that", () => {
@@ -151,7 +148,6 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
       "npm test -- --all --shuffle 5 with 1",
       "npm run lab -- --seed 1 --shuffle 5",
       "npm test -- --kernel --shuffle 5 with 1",
-      "npm virtual-test -- --all --shuffle 5 with 1",
     ]);
   });
 
@@ -183,16 +179,16 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     const run = checkout();
     const first = run(["--only", "guests", "--only", "databases"], `*"-- kernels"*) exit 1 ;;`);
     expect(first.stdout).toMatch(/s {2}installation +NOT RUN: left for --resume$/m);
-    expect(first.last).toBe("2 passed, 1 failed, 11 skipped");
+    expect(first.last).toBe("2 passed, 1 failed, 10 skipped");
     const second = run(["--only", "guests", "--only", "kubernetes"]);
     expect(second.calls.filter((call) => call.startsWith("npm run lab"))).toEqual([
       "npm run lab -- kubernetes --short",
     ]);
-    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 10 skipped"]);
+    expect([second.status, second.last]).toEqual([1, "4 passed, 1 failed, 9 skipped"]);
   });
 
   it("--only fails for a word that no step has", () => {
-    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 13 skipped" });
+    expect(checkout()(["--only", "gests"])).toMatchObject({ status: 1, last: "0 passed, 1 failed, 12 skipped" });
   });
 
   it("takes Ctrl-C for no failure, although the step ends with a code of its own", () => {
@@ -220,7 +216,7 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
   it("says that the labs were not run where they cannot run", () => {
     const { stdout, last } = checkout()([], `*"lab down") echo "it needs root"; exit 3 ;;`);
     expect(stdout).toContain("NOT RUN: it needs root");
-    expect(last).toBe("15 passed, 0 failed");
+    expect(last).toBe("10 passed, 0 failed");
   });
 
   it("ends if the build fails", () => {
