@@ -2,7 +2,7 @@
  * Policy of all stages in one table: priorities, queue lengths, waiting times, fairness, retry times, and what a full
  * queue refuses. VIP configuration has priority over SNAT (Ananta §3.5.1). Membership of the MUX pool has priority over
  * both, because grants wait for every live MUX. Releases of ports have priority over requests, because they free ports.
- * No backlog starves a less urgent stage: after two batches of others it gets one (seda/stage.ts, 7).
+ * No backlog starves a less urgent stage: it soon becomes overdue, and gets a batch (seda/stage.ts, 7).
  *
  * Lengths: an agent has one open request per DIP and protocol, so the length of `allocate` limits the DIPs served at
  * once. A full queue of 65,536 is 1.3 s of work at 50,000 grants/s, about as long as a connection can wait. Each tenant
