@@ -94,7 +94,9 @@ const sameHost: Check = {
     const probe = "protocol: tcp, port: 5201, intervalSeconds: 1, timeoutSeconds: 1";
     await create(twins.map(({ name }) => pool("closed", [SHARED], { tenant: name, probe })));
     await expectOwnTraffic(twins);
-    startProcess("blue-caller", "blue", ["bash", "-c", `exec 3<>/dev/tcp/${CLIENT.ipv4}/8080; exec sleep 600`]);
+    // Without a request, nginx would close the connection after a minute.
+    const call = `exec 3<>/dev/tcp/${CLIENT.ipv4}/8080; printf 'HEAD /who HTTP/1.1\\r\\nHost: a\\r\\n\\r\\n' >&3`;
+    startProcess("blue-caller", "blue", ["bash", "-c", `${call}; exec sleep 600`]);
     const isConnected = async () =>
       (await on("blue", `ss -Htn state established dst ${CLIENT.ipv4}:8080`)).trim() !== "";
     await until("blue's connection", isConnected);
