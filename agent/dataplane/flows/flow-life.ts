@@ -38,6 +38,7 @@ import {
   awaitsEnd,
   hasSeenBackend,
   isAborted,
+  isFirstFin,
   isForeign,
   isHalfClosed,
   isReturned,
@@ -204,12 +205,13 @@ export class FlowLife {
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
       const wasReset = isFromBackend && nat.isClosed(entry);
+      const isNew = isFirstFin(nat, packet);
       trackTcp(nat, packet, nowMs);
       if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
       if (mayBeFirstReset && !awaitsEnd(nat, entry))
         traffic.count(entry, isFromBackend ? RESET_BY_MEMBER : RESET_BY_REMOTE);
       const side = isFromBackend ? BACKEND : REMOTE;
-      nat.history.count(entry, side, inner, batch.view, nowMs);
+      nat.history.count(entry, side, inner, batch.view, nowMs, isNew);
       if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
       offload.follow(entry, inner.tcpFlags);
       this.#changed(entry, false);

@@ -114,8 +114,11 @@ export class FlowHistory {
     words[at + LAST + 1] = nowMs;
   }
 
-  /** Counts a packet. `view` has its bytes. Call it after the flow's TCP state was updated. */
-  count(entry: number, side: number, header: PacketHeader, view: DataView, nowMs: number): void {
+  /**
+   * Counts a packet. `view` has its bytes. Call it after the flow's TCP state was updated. `isNew`: it is no
+   * retransmission, although the kernel may already have reported its acknowledgement.
+   */
+  count(entry: number, side: number, header: PacketHeader, view: DataView, nowMs: number, isNew = false): void {
     const words = this.#words;
     const at = entry << SHIFT;
     const { totalBytes } = header;
@@ -144,7 +147,7 @@ export class FlowHistory {
     const upTo = (view.getInt32(header.transportOffset + TCP_SEQUENCE) + sentBytes) | 0;
     if (((upTo - words[at + SENT_UP_TO + side]!) | 0) > 0 || (flags & HAS_SENT) === 0)
       words[at + SENT_UP_TO + side] = upTo;
-    else this.#repeated(at, side, totalBytes);
+    else if (!isNew) this.#repeated(at, side, totalBytes);
     if ((flags & HAS_ALL) !== HAS_ALL) this.#first(at, side, dataBytes > 0 ? HAS_ALL : HAS_SENT, now);
   }
 
