@@ -197,28 +197,29 @@ export class FlowLife {
   track(packet: HostPacket, nowMs: number): void {
     const { nat, offload, kernelSnat, traffic } = this.#parts;
     const { entry, inner, isFromBackend, batch } = packet;
+    const side = isFromBackend ? BACKEND : REMOTE;
     kernelSnat.changed(entry);
     if (inner.protocol === PROTOCOL_TCP) {
       // Read the kernel's record first. Its packets must not count for a new connection that a SYN begins, and the
       // sequence number of a RST is compared with the last acknowledgement.
-      if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) offload.read(entry);
+      if (isFirstFin(nat, packet))
+        offload.readAtFin(entry, side, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE), nowMs);
+      else if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) offload.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
       const wasReset = isFromBackend && nat.isClosed(entry);
-      const isNew = isFirstFin(nat, packet);
       trackTcp(nat, packet, nowMs);
       if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
       if (mayBeFirstReset && !awaitsEnd(nat, entry))
         traffic.count(entry, isFromBackend ? RESET_BY_MEMBER : RESET_BY_REMOTE);
-      const side = isFromBackend ? BACKEND : REMOTE;
-      nat.history.count(entry, side, inner, batch.view, nowMs, isNew);
+      nat.history.count(entry, side, inner, batch.view, nowMs);
       if (batch.segmentBytes !== 0) nat.history.countJoined(entry, side, inner, batch.segmentBytes);
       offload.follow(entry, inner.tcpFlags);
       this.#changed(entry, false);
       this.onPackets(entry, nowMs);
       return;
     }
-    nat.history.count(entry, isFromBackend ? BACKEND : REMOTE, inner, batch.view, nowMs);
+    nat.history.count(entry, side, inner, batch.view, nowMs);
     const isAnswer =
       !isFromBackend &&
       nat.direction[entry] === OUTBOUND &&

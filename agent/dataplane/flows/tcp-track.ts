@@ -149,9 +149,10 @@ export function isRemnant(nat: NatState, entry: number): boolean {
 export const hasFin = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) !== 0;
 
-/** The segment has a FIN, and its side has sent none before. */
+/** The segment has a FIN and no SYN or RST, and its side has sent no FIN before. */
 export const isFirstFin = (nat: NatState, { entry, inner, isFromBackend }: HostPacket): boolean =>
-  (inner.tcpFlags & TCP_FIN) !== 0 && (nat.tcpFlags[entry]! & (isFromBackend ? FIN_INSIDE : FIN_OUTSIDE)) === 0;
+  (inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) === TCP_FIN &&
+  (nat.tcpFlags[entry]! & (isFromBackend ? FIN_INSIDE : FIN_OUTSIDE)) === 0;
 
 /** Sequence number after the remote's last byte, or after its FIN. */
 export const endOfRemote = (nat: NatState, entry: number): number =>

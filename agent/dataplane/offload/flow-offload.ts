@@ -74,8 +74,9 @@ export class FlowOffload {
   /** Called when a connection is closed because of the `LOST_ENDS` bits in its record. */
   onLostEnd: (entry: number) => void = () => undefined;
   readonly kernelStats: KernelStats;
-  /** Time in ms of the current batch or tick. */
+  /** Time in ms of the current batch or tick, and at which the log was last read. A logged batch is older than that. */
   nowMs = 0;
+  logReadMs = 0;
   /** Hooks of `KernelSnat`: whether a flow that is a SNAT session may be offloaded, and the notice that it is. */
   kernelSnat: { mayLeave(entry: number): boolean; leaves(entry: number): void } | null = null;
   readonly #kernel: KernelFlows | null;
@@ -213,9 +214,9 @@ export class FlowOffload {
 
   /**
    * Updates the entry with the acknowledgements and the traffic of packets that the kernel has translated. Returns true
-   * if there were any since the last call.
+   * if there were any since the last call. `isAtFin`: the history already has the sequence numbers.
    */
-  read(entry: number): boolean {
+  read(entry: number, isAtFin = false): boolean {
     const record = this.#records.of(entry);
     if (this.#kernel === null || record === NOT_FOUND) return false;
     const { nat, counters } = this.#parts;
@@ -225,27 +226,24 @@ export class FlowOffload {
     const packetsOut = this.#records.since(record, 1);
     const readMs = this.#records.readMs[record]!;
     this.#records.readMs[record] = this.nowMs;
+    const isTcp = nat.protocol(entry) === PROTOCOL_TCP;
+    const ackOutside = words[at + RECORD_ACKNOWLEDGED]!;
+    const ackInside = words[at + RECORD_ACKNOWLEDGED + 1]!;
     // Needed even without new packets: a FIN may have been tracked only after its ACK was read from the record.
-    if (nat.protocol(entry) === PROTOCOL_TCP)
-      trackOffloadedAcks(
-        nat,
-        entry,
-        words[at + RECORD_ACKNOWLEDGED + 1]!,
-        words[at + RECORD_ACKNOWLEDGED]!,
-        this.nowMs,
-      );
+    if (isTcp) trackOffloadedAcks(nat, entry, ackInside, ackOutside, this.nowMs);
     if (packetsIn + packetsOut === 0) return false;
     const bytesIn = this.#records.since(record, 2);
     const bytesOut = this.#records.since(record, 3);
-    const lastMs = this.nowMs - this.#kernel.idleMs(record);
+    const lastMs = this.#lastMs(record);
     nat.history.quiet(entry, readMs); // the new packets came after the last read
     nat.history.countFromKernel(entry, REMOTE, packetsIn, bytesIn, lastMs, packetsOut > 0);
     nat.history.countFromKernel(entry, BACKEND, packetsOut, bytesOut, lastMs, packetsIn > 0);
     counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, REMOTE, packetsIn, bytesIn);
     counters.countFromKernel(nat.dipSlot(entry), nat.counter[entry]!, BACKEND, packetsOut, bytesOut);
-    if (nat.protocol(entry) === PROTOCOL_TCP) {
-      nat.ackOutside[entry] = words[at + RECORD_ACKNOWLEDGED]!;
-      nat.ackInside[entry] = words[at + RECORD_ACKNOWLEDGED + 1]!;
+    if (isTcp) {
+      nat.ackOutside[entry] = ackOutside;
+      nat.ackInside[entry] = ackInside;
+      if (isAtFin) return true;
       nat.history.acknowledged(entry, REMOTE, nat.ackInside[entry], lastMs);
       nat.history.acknowledged(entry, BACKEND, nat.ackOutside[entry], lastMs);
     } else {
@@ -253,6 +251,21 @@ export class FlowOffload {
       if (packetsOut > 0) nat.history.hasData(entry, BACKEND, lastMs);
     }
     return true;
+  }
+
+  /** As `read`, before a side's first FIN is tracked. The record may already have the packets that followed it. */
+  readAtFin(entry: number, side: number, sequence: number, finMs: number): void {
+    const record = this.#records.of(entry);
+    if (this.#kernel === null || record === NOT_FOUND) return;
+    const { nat } = this.#parts;
+    const acknowledged = this.#kernel.records[record * RECORD_WORDS + RECORD_ACKNOWLEDGED + side]!;
+    const hadData = nat.history.advanceToFin(entry, side, sequence, acknowledged, finMs, this.#lastMs(record));
+    if (!hadData && !hasFin(nat, entry)) nat.history.closed(entry, finMs); // mere ACKs do not shorten the pause
+    this.read(entry, true);
+  }
+
+  #lastMs(record: number): number {
+    return Math.max(this.nowMs, this.logReadMs) - this.#kernel!.idleMs(record);
   }
 
   /** Keeps the flows in these scopes with the pipeline, and takes them back from the kernel. */

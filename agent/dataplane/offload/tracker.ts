@@ -77,6 +77,7 @@ export class Tracker {
     const { offload, kernelSnat } = this.#parts;
     let packets = batch.count;
     offload.nowMs = sentMs;
+    offload.logReadMs = nowMs;
     this.#stages.life.unknown.follow(nowMs);
     this.#packet.batch = batch;
     for (let index = 0; index < batch.count; index++) {

@@ -114,11 +114,8 @@ export class FlowHistory {
     words[at + LAST + 1] = nowMs;
   }
 
-  /**
-   * Counts a packet. `view` has its bytes. Call it after the flow's TCP state was updated. `isNew`: it is no
-   * retransmission, although the kernel may already have reported its acknowledgement.
-   */
-  count(entry: number, side: number, header: PacketHeader, view: DataView, nowMs: number, isNew = false): void {
+  /** Counts a packet. `view` has its bytes. Call it after the flow's TCP state was updated. */
+  count(entry: number, side: number, header: PacketHeader, view: DataView, nowMs: number): void {
     const words = this.#words;
     const at = entry << SHIFT;
     const { totalBytes } = header;
@@ -147,7 +144,7 @@ export class FlowHistory {
     const upTo = (view.getInt32(header.transportOffset + TCP_SEQUENCE) + sentBytes) | 0;
     if (((upTo - words[at + SENT_UP_TO + side]!) | 0) > 0 || (flags & HAS_SENT) === 0)
       words[at + SENT_UP_TO + side] = upTo;
-    else if (!isNew) this.#repeated(at, side, totalBytes);
+    else this.#repeated(at, side, totalBytes);
     if ((flags & HAS_ALL) !== HAS_ALL) this.#first(at, side, dataBytes > 0 ? HAS_ALL : HAS_SENT, now);
   }
 
@@ -267,12 +264,24 @@ export class FlowHistory {
 
   /**
    * Sets the side's `sentUpTo` to what the other side has acknowledged, after packets that the kernel has forwarded. If
-   * it grows, those packets had payload. `lastMs`: time of the newest one.
+   * it grows, those packets had payload, and the result is true. `lastMs`: time of the newest one.
    */
-  acknowledged(entry: number, side: number, upTo: number, lastMs: number): void {
+  acknowledged(entry: number, side: number, upTo: number, lastMs: number): boolean {
     const hasBegun = (this.#words[(entry << SHIFT) + STATE]! & (HAS_SENT << side)) !== 0; // else `sentUpTo` is unset
-    if (hasBegun && ((upTo - this.sentUpTo(entry, side)) | 0) > 0) this.hasData(entry, side, lastMs);
+    const hasGrown = hasBegun && ((upTo - this.sentUpTo(entry, side)) | 0) > 0;
+    if (hasGrown) this.hasData(entry, side, lastMs);
     this.setSentUpTo(entry, side, upTo);
+    return hasGrown;
+  }
+
+  /**
+   * As `acknowledged` for both sides, before the first FIN of `side` is counted. Acknowledgements cannot tell a FIN from
+   * a byte. So the FIN's `sequence` says what its side has sent, and an `ack` of one more waits for the other's FIN.
+   */
+  advanceToFin(entry: number, side: number, sequence: number, ack: number, finMs: number, lastMs: number): boolean {
+    const hasOwn = this.acknowledged(entry, side, sequence, Math.min(finMs, lastMs));
+    const mayBeFin = ((ack - this.sentUpTo(entry, 1 - side)) | 0) <= 1;
+    return (!mayBeFin && this.acknowledged(entry, 1 - side, ack, lastMs)) || hasOwn;
   }
 
   /** Records a SYN-ACK of the backend with this sequence number. */
@@ -314,17 +323,16 @@ export class FlowHistory {
     this.#words[at + OPENED] = Math.max(this.#since(at, nowMs), wasSeen ? 2 : 1);
   }
 
-  /** Records the first FIN, or a reset. Call it before the packet is counted. */
+  /** Records the first FIN, or a reset. Call it before the packet is counted. A second call for it is ignored. */
   closed(entry: number, nowMs: number): void {
-    if (!this.#isOn) return;
     const words = this.#words;
     const at = entry << SHIFT;
+    if (!this.#isOn || words[at + CLOSED] === this.#since(at, nowMs)) return;
     const now = nowMs | 0;
+    const pauseMs = Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0);
     words[at + CLOSED] = this.#since(at, nowMs);
-    this.#rare[(entry << SHIFT) + PAUSE_BEFORE_CLOSE] = Math.min(
-      (now - words[at + LAST]!) | 0,
-      (now - words[at + LAST + 1]!) | 0,
-    );
+    this.#rare[at + PAUSE_BEFORE_CLOSE] = Math.max(0, pauseMs); // the kernel may have reported later packets
+    this.#trackPause(at, pauseMs, now);
   }
 
   /** Counts a fragment other than the first as a packet. Its bytes are not counted. */

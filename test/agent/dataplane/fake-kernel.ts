@@ -25,6 +25,8 @@ export class Kernel implements KernelFlows {
   /** Endpoints whose new flows it translates. */
   selected: readonly KernelEndpoint[] = [];
   tookOver = false;
+  /** Time in ms since the last packet of any flow. */
+  idleForMs = 0;
   readonly #flows = new Map<number, { readonly version: number; readonly flow: OffloadedFlow }>();
 
   add(record: number, version: number, _dipId: number, flow: OffloadedFlow): boolean {
@@ -41,7 +43,7 @@ export class Kernel implements KernelFlows {
   }
 
   idleMs(): number {
-    return 0;
+    return this.idleForMs;
   }
 
   forget(): void {}

@@ -276,27 +276,6 @@ describe("packets that pass without the pipeline", () => {
     expect(bench.agent.findFlows({ hasFailed: true }, 10, bench.nowMs).flows).toEqual([]);
   });
 
-  it.each([
-    { side: "backend", bytes: 0, acknowledged: [5_002, 101] },
-    { side: "backend", bytes: 5, acknowledged: [5_007, 101] },
-    { side: "remote", bytes: 0, acknowledged: [5_001, 102] },
-  ] as const)("may acknowledge a FIN of the $side with $bytes bytes before the agent sees it", (fin) => {
-    const kernel = new Kernel();
-    const bench = connected(kernel);
-    const payload = new Uint8Array(fin.bytes);
-    const send = (): unknown =>
-      fin.side === "backend"
-        ? bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "FA", { sequence: 5_001, acknowledgement: 101, payload }))
-        : bench.fromMux(tcp(CLIENT, `${VIP}:80`, "FA", { sequence: 101, acknowledgement: 5_001, payload }));
-    const repeated = (): unknown =>
-      bench.agent.findFlows({ state: "open" }, 10, bench.nowMs).flows[0]?.[fin.side].repeated;
-    kernel.pass(1, 1, [...fin.acknowledged]);
-    send();
-    expect(repeated()).toBe(0);
-    send();
-    expect(repeated()).toBe(1);
-  });
-
   it("count for the connection that sent them, when the backend uses its port again", () => {
     const kernel = new Kernel();
     const bench = benchOf(kernel, OUTBOUND);

@@ -1,0 +1,108 @@
+// The record of an offloaded flow may be ahead of a FIN that waits in the kernel's log. The flow's history must be the
+// same as if the agent had seen each packet in its order.
+import { describe, expect, it } from "vitest";
+import type { HostFlow } from "../../../agent/dataplane/records/flow-record.js";
+import { cookieOfDip } from "../../../lib/dataplane/kernel-ports.js";
+import { PacketBatch, WIRE_LINK } from "../../../lib/dataplane/packet-batch.js";
+import { encapsulate, tcp } from "../../packet/packet-kit.js";
+import { AgentBench, DIP, HOST, MUX, VIP } from "./agent-kit.js";
+import { Kernel } from "./fake-kernel.js";
+
+type Side = "remote" | "backend";
+type Bytes = Partial<Record<Side, number>>;
+
+const CLIENT = "198.51.100.7:40000";
+const [SERVICE, BACKEND] = [`${VIP}:80`, `${DIP}:8080`];
+const DIP_ID = 1;
+const PAUSE_MS = 30_000;
+/** Sequence numbers of the first bytes. */
+const FIRST = { remote: 101, backend: 5_001 };
+
+/** An offloaded connection that has been silent for `PAUSE_MS` since its handshake. */
+class Connection {
+  readonly kernel = new Kernel();
+  readonly bench = new AgentBench(HOST, { kernel: this.kernel });
+
+  constructor() {
+    const { bench } = this;
+    bench.elapse(20);
+    bench.fromMux(tcp(CLIENT, SERVICE, "S", { sequence: 100 }));
+    bench.fromBackend(tcp(BACKEND, CLIENT, "SA", { sequence: 5_000, acknowledgement: 101 }));
+    bench.fromMux(tcp(CLIENT, SERVICE, "A", { sequence: 101, acknowledgement: 5_001 }));
+    for (let ms = 0; ms < PAUSE_MS; ms += 500) bench.elapse(500);
+    expect(this.kernel.flows).toHaveLength(1);
+  }
+
+  /** The kernel forwards packets, which acknowledge so many sequence numbers of each side. */
+  acknowledge({ remote = 0, backend = 0 }: Bytes): void {
+    this.kernel.pass(1, 1, [FIRST.backend + backend, FIRST.remote + remote]);
+  }
+
+  /** The agent finds a FIN in the log that follows `after` bytes of its side, has `bytes` and is `ageMs` old. */
+  fin(side: Side, { after = 0, bytes = 0, ageMs = 0 } = {}): void {
+    const acknowledgement = side === "remote" ? FIRST.backend : FIRST.remote;
+    const fields = { sequence: FIRST[side] + after, acknowledgement, payload: new Uint8Array(bytes) };
+    const logged = new PacketBatch({ packets: 1 });
+    if (side === "backend") logged.append(tcp(BACKEND, CLIENT, "FA", fields), DIP_ID);
+    else logged.append(encapsulate(tcp(CLIENT, SERVICE, "FA", fields), MUX, DIP), WIRE_LINK);
+    logged.tags[0] = cookieOfDip(DIP_ID);
+    this.bench.agent.track(logged, this.bench.nowMs - ageMs, this.bench.nowMs);
+  }
+
+  get flow(): HostFlow {
+    return this.bench.agent.findFlows({}, 10, this.bench.nowMs).flows[0]!;
+  }
+
+  get sidesWithData(): readonly Side[] {
+    return (["remote", "backend"] as const).filter((side) => this.flow[side].firstByteAtMs !== null);
+  }
+}
+
+describe.each([
+  ["backend", "remote"],
+  ["remote", "backend"],
+] as const)("a FIN of the %s", (side, other) => {
+  it.each([0, 5])("with %i bytes is a retransmission only the second time, although it is acknowledged", (bytes) => {
+    const connection = new Connection();
+    connection.acknowledge({ [side]: bytes + 1 });
+    connection.fin(side, { bytes });
+    expect(connection.flow[side].repeated).toBe(0);
+    connection.fin(side, { bytes });
+    expect(connection.flow[side].repeated).toBe(1);
+  });
+
+  it("keeps the pause before it, and neither it nor the other FIN counts as data", () => {
+    const connection = new Connection();
+    connection.acknowledge({ remote: 1, backend: 1 });
+    connection.fin(side);
+    connection.fin(other);
+    expect(connection.sidesWithData).toEqual([]);
+    const once = { repeated: 0, hasClosed: true };
+    expect(connection.flow).toMatchObject({ idleMs: PAUSE_MS, longestPauseMs: PAUSE_MS, remote: once, backend: once });
+  });
+
+  it.each([0, 1, 2])("shows the single byte before it when %i numbers are acknowledged", (acknowledged) => {
+    const connection = new Connection();
+    connection.acknowledge({ [side]: acknowledged });
+    connection.fin(side, { after: 1 });
+    expect([connection.sidesWithData, connection.flow.idleMs]).toEqual([[side], 0]);
+  });
+
+  it("leaves data and FIN of the other side as they are", () => {
+    const connection = new Connection();
+    connection.acknowledge({ [side]: 1, [other]: 501 });
+    connection.fin(side);
+    connection.fin(other, { after: 500 });
+    expect([connection.sidesWithData, connection.flow[other].repeated]).toEqual([[other], 0]);
+  });
+
+  it("that a late agent finds does not change the time of the packets before it", () => {
+    const connection = new Connection();
+    connection.acknowledge({ [side]: 500 });
+    connection.bench.nowMs += 3_000;
+    connection.kernel.idleForMs = 3_000;
+    connection.fin(side, { after: 500, ageMs: 2_800 });
+    const { flow } = connection;
+    expect([flow[side].firstByteAtMs! - flow.firstPacketAtMs, flow.idleMs]).toEqual([PAUSE_MS, 200]);
+  });
+});
