@@ -36,6 +36,7 @@ import { followEndpoint } from "./reused-entries.js";
 import {
   abortTcp,
   awaitsEnd,
+  hasBothFins,
   hasSeenBackend,
   isAborted,
   isFirstFin,
@@ -202,13 +203,14 @@ export class FlowLife {
     if (inner.protocol === PROTOCOL_TCP) {
       // Read the kernel's record first. Its packets must not count for a new connection that a SYN begins, and the
       // sequence number of a RST is compared with the last acknowledgement.
-      if (isFirstFin(nat, packet))
-        offload.readAtFin(entry, side, batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE), nowMs);
+      let pauseMs = 0;
+      if (isFirstFin(nat, packet)) pauseMs = offload.readAtFin(packet, nowMs);
       else if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== 0) offload.read(entry);
       if ((inner.tcpFlags & TCP_SYN) !== 0) this.#trackSyn(packet, nowMs);
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
       const wasReset = isFromBackend && nat.isClosed(entry);
       trackTcp(nat, packet, nowMs);
+      if (pauseMs > 0 && !hasBothFins(nat, entry)) nat.history.closed(entry, nowMs, pauseMs);
       if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
       if (mayBeFirstReset && !awaitsEnd(nat, entry))
         traffic.count(entry, isFromBackend ? RESET_BY_MEMBER : RESET_BY_REMOTE);

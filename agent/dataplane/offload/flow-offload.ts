@@ -48,6 +48,8 @@ import { OffloadRecords } from "./offload-records.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
+import { advanceToFin } from "./logged-fin.js";
+import type { HostPacket } from "../host-packet.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackOffloadedAcks, trackLostEnds } from "../flows/tcp-track.js";
 
 /** A flow is offloaded at once after this many packets, else after `PENDING_MS`. Most connections end earlier. */
@@ -74,7 +76,7 @@ export class FlowOffload {
   /** Called when a connection is closed because of the `LOST_ENDS` bits in its record. */
   onLostEnd: (entry: number) => void = () => undefined;
   readonly kernelStats: KernelStats;
-  /** Time in ms of the current batch or tick, and at which the log was last read. A logged batch is older than that. */
+  /** Time in ms of the current batch or tick. For logged packets it is when they were sent, before `logReadMs`. */
   nowMs = 0;
   logReadMs = 0;
   /** Hooks of `KernelSnat`: whether a flow that is a SNAT session may be offloaded, and the notice that it is. */
@@ -253,15 +255,14 @@ export class FlowOffload {
     return true;
   }
 
-  /** As `read`, before a side's first FIN is tracked. The record may already have the packets that followed it. */
-  readAtFin(entry: number, side: number, sequence: number, finMs: number): void {
-    const record = this.#records.of(entry);
-    if (this.#kernel === null || record === NOT_FOUND) return;
-    const { nat } = this.#parts;
-    const acknowledged = this.#kernel.records[record * RECORD_WORDS + RECORD_ACKNOWLEDGED + side]!;
-    const hadData = nat.history.advanceToFin(entry, side, sequence, acknowledged, finMs, this.#lastMs(record));
-    if (!hadData && !hasFin(nat, entry)) nat.history.closed(entry, finMs); // mere ACKs do not shorten the pause
-    this.read(entry, true);
+  /** As `read`, before a side's first FIN is tracked. Returns the pause in ms before the FIN, see `advanceToFin`. */
+  readAtFin(packet: HostPacket, finMs: number): number {
+    const record = this.#records.of(packet.entry);
+    if (this.#kernel === null || record === NOT_FOUND) return 0;
+    const at = record * RECORD_WORDS + RECORD_ACKNOWLEDGED + (packet.isFromBackend ? BACKEND : REMOTE);
+    const pauseMs = advanceToFin(this.#parts.nat, packet, this.#kernel.records[at]!, finMs, this.#lastMs(record));
+    this.read(packet.entry, true);
+    return pauseMs;
   }
 
   #lastMs(record: number): number {

@@ -127,7 +127,7 @@ export class FlowHistory {
     if (this.#isOn) {
       const longestMs = state >> 4;
       if (((now - words[at + LAST]!) | 0) > longestMs && ((now - words[at + LAST + 1]!) | 0) > longestMs)
-        this.#pause(at, now);
+        this.quiet(entry, now);
       words[at + LAST + side] = now;
       const run = words[at + UNANSWERED]!;
       words[at + UNANSWERED] = side === REMOTE ? (run > 0 ? run + 1 : 1) : run < 0 ? run - 1 : -1;
@@ -170,10 +170,11 @@ export class FlowHistory {
     rare[at + HIGH_BYTES + side]! += Math.floor(sum / HIGH);
   }
 
-  /** Records the time since the last packet of either side, if it is the longest one so far. */
-  #pause(at: number, now: number): void {
-    const words = this.#words;
-    this.#trackPause(at, Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0), now);
+  /** Time in ms from the last packet of either side to `untilMs`. It is 0 if the kernel has reported a later packet. */
+  pauseMs(entry: number, untilMs: number): number {
+    const at = (entry << SHIFT) + LAST;
+    const until = untilMs | 0;
+    return Math.max(0, Math.min((until - this.#words[at]!) | 0, (until - this.#words[at + 1]!) | 0));
   }
 
   #trackPause(at: number, pauseMs: number, endMs: number): void {
@@ -244,7 +245,7 @@ export class FlowHistory {
 
   /** Records that the flow was idle until `untilMs`, which may be its longest pause. */
   quiet(entry: number, untilMs: number): void {
-    if (this.#isOn) this.#pause(entry << SHIFT, untilMs | 0);
+    if (this.#isOn) this.#trackPause(entry << SHIFT, this.pauseMs(entry, untilMs), untilMs | 0);
   }
 
   /** Records that the kernel has forwarded payload of this side. `atMs`: time of the newest packet. */
@@ -267,27 +268,21 @@ export class FlowHistory {
    * it grows, those packets had payload, and the result is true. `lastMs`: time of the newest one.
    */
   acknowledged(entry: number, side: number, upTo: number, lastMs: number): boolean {
-    const hasBegun = (this.#words[(entry << SHIFT) + STATE]! & (HAS_SENT << side)) !== 0; // else `sentUpTo` is unset
-    const hasGrown = hasBegun && ((upTo - this.sentUpTo(entry, side)) | 0) > 0;
+    const hasGrown = this.hasSent(entry, side) && ((upTo - this.sentUpTo(entry, side)) | 0) > 0;
     if (hasGrown) this.hasData(entry, side, lastMs);
     this.setSentUpTo(entry, side, upTo);
     return hasGrown;
-  }
-
-  /**
-   * As `acknowledged` for both sides, before the first FIN of `side` is counted. Acknowledgements cannot tell a FIN from
-   * a byte. So the FIN's `sequence` says what its side has sent, and an `ack` of one more waits for the other's FIN.
-   */
-  advanceToFin(entry: number, side: number, sequence: number, ack: number, finMs: number, lastMs: number): boolean {
-    const hasOwn = this.acknowledged(entry, side, sequence, Math.min(finMs, lastMs));
-    const mayBeFin = ((ack - this.sentUpTo(entry, 1 - side)) | 0) <= 1;
-    return (!mayBeFin && this.acknowledged(entry, 1 - side, ack, lastMs)) || hasOwn;
   }
 
   /** Records a SYN-ACK of the backend with this sequence number. */
   sentSynAck(entry: number, sequence: number): void {
     this.#words[(entry << SHIFT) + SYN_ACKS]!++;
     this.#words[(entry << SHIFT) + SYN_ACK_END] = sequence + 1;
+  }
+
+  /** True once a segment of the side has been counted. Until then its `sentUpTo` is unknown. */
+  hasSent(entry: number, side: number): boolean {
+    return ((this.#words[(entry << SHIFT) + STATE]! >> side) & HAS_SENT) !== 0;
   }
 
   hasSentData(entry: number, side: number): boolean {
@@ -323,16 +318,13 @@ export class FlowHistory {
     this.#words[at + OPENED] = Math.max(this.#since(at, nowMs), wasSeen ? 2 : 1);
   }
 
-  /** Records the first FIN, or a reset. Call it before the packet is counted. A second call for it is ignored. */
-  closed(entry: number, nowMs: number): void {
-    const words = this.#words;
+  /** Records the first FIN, or a reset, and the pause before it. Call it before the packet is counted. */
+  closed(entry: number, nowMs: number, pauseMs = this.pauseMs(entry, nowMs)): void {
+    if (!this.#isOn) return;
     const at = entry << SHIFT;
-    if (!this.#isOn || words[at + CLOSED] === this.#since(at, nowMs)) return;
-    const now = nowMs | 0;
-    const pauseMs = Math.min((now - words[at + LAST]!) | 0, (now - words[at + LAST + 1]!) | 0);
-    words[at + CLOSED] = this.#since(at, nowMs);
-    this.#rare[at + PAUSE_BEFORE_CLOSE] = Math.max(0, pauseMs); // the kernel may have reported later packets
-    this.#trackPause(at, pauseMs, now);
+    this.#words[at + CLOSED] = this.#since(at, nowMs);
+    this.#rare[at + PAUSE_BEFORE_CLOSE] = pauseMs;
+    this.#trackPause(at, pauseMs, nowMs | 0);
   }
 
   /** Counts a fragment other than the first as a packet. Its bytes are not counted. */

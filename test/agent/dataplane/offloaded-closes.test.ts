@@ -21,7 +21,7 @@ const FIRST = { remote: 101, backend: 5_001 };
 /** An offloaded connection that has been silent for `PAUSE_MS` since its handshake. */
 class Connection {
   readonly kernel = new Kernel();
-  readonly bench = new AgentBench(HOST, { kernel: this.kernel });
+  bench = new AgentBench(HOST, { kernel: this.kernel });
 
   constructor() {
     const { bench } = this;
@@ -33,18 +33,24 @@ class Connection {
     expect(this.kernel.flows).toHaveLength(1);
   }
 
+  restartAgent(): void {
+    this.kernel.tookOver = true;
+    this.bench = new AgentBench(HOST, { kernel: this.kernel });
+    for (let ms = 0; ms < PAUSE_MS; ms += 500) this.bench.elapse(500);
+  }
+
   /** The kernel forwards packets, which acknowledge so many sequence numbers of each side. */
   acknowledge({ remote = 0, backend = 0 }: Bytes): void {
     this.kernel.pass(1, 1, [FIRST.backend + backend, FIRST.remote + remote]);
   }
 
-  /** The agent finds a FIN in the log that follows `after` bytes of its side, has `bytes` and is `ageMs` old. */
-  fin(side: Side, { after = 0, bytes = 0, ageMs = 0 } = {}): void {
-    const acknowledgement = side === "remote" ? FIRST.backend : FIRST.remote;
+  /** The agent finds a FIN in the log that follows `after` bytes of its side and `received` of the other. */
+  fin(side: Side, { after = 0, received = 0, flags = "FA", bytes = 0, ageMs = 0 } = {}): void {
+    const acknowledgement = (side === "remote" ? FIRST.backend : FIRST.remote) + received;
     const fields = { sequence: FIRST[side] + after, acknowledgement, payload: new Uint8Array(bytes) };
     const logged = new PacketBatch({ packets: 1 });
-    if (side === "backend") logged.append(tcp(BACKEND, CLIENT, "FA", fields), DIP_ID);
-    else logged.append(encapsulate(tcp(CLIENT, SERVICE, "FA", fields), MUX, DIP), WIRE_LINK);
+    if (side === "backend") logged.append(tcp(BACKEND, CLIENT, flags, fields), DIP_ID);
+    else logged.append(encapsulate(tcp(CLIENT, SERVICE, flags, fields), MUX, DIP), WIRE_LINK);
     logged.tags[0] = cookieOfDip(DIP_ID);
     this.bench.agent.track(logged, this.bench.nowMs - ageMs, this.bench.nowMs);
   }
@@ -86,6 +92,28 @@ describe.each([
     connection.acknowledge({ [side]: acknowledged });
     connection.fin(side, { after: 1 });
     expect([connection.sidesWithData, connection.flow.idleMs]).toEqual([[side], 0]);
+  });
+
+  it.each([1, 500])("shows %i bytes of the other side that only the FIN acknowledges", (received) => {
+    const connection = new Connection();
+    connection.acknowledge({});
+    connection.fin(side, { received });
+    expect([connection.sidesWithData, connection.flow.idleMs]).toEqual([[other], 0]);
+  });
+
+  it("claims no pause if a new agent cannot tell whether data has preceded it", () => {
+    const connection = new Connection();
+    connection.restartAgent();
+    connection.acknowledge({ remote: 100, backend: 100 });
+    connection.fin(side, { after: 100, received: 100 });
+    expect(connection.flow).toMatchObject({ idleMs: 0, [side]: { hasClosed: true, repeated: 0 } });
+  });
+
+  it("is the last packet before a reset in the same millisecond", () => {
+    const connection = new Connection();
+    connection.fin(side);
+    connection.fin(side, { after: 1, flags: "R" });
+    expect(connection.flow).toMatchObject({ idleMs: 0, longestPauseMs: PAUSE_MS });
   });
 
   it("leaves data and FIN of the other side as they are", () => {
