@@ -48,7 +48,7 @@ import { OffloadRecords } from "./offload-records.js";
 import type { ReservedAddresses } from "../reserved.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
-import { advanceToFin } from "./logged-fin.js";
+import { advanceToAcks, advanceToFin } from "./recorded-acks.js";
 import type { HostPacket } from "../host-packet.js";
 import { endOfRemote, hasBothFins, hasFin, restoreTcp, trackOffloadedAcks, trackLostEnds } from "../flows/tcp-track.js";
 
@@ -245,9 +245,7 @@ export class FlowOffload {
     if (isTcp) {
       nat.ackOutside[entry] = ackOutside;
       nat.ackInside[entry] = ackInside;
-      if (isAtFin) return true;
-      nat.history.acknowledged(entry, REMOTE, nat.ackInside[entry], lastMs);
-      nat.history.acknowledged(entry, BACKEND, nat.ackOutside[entry], lastMs);
+      if (!isAtFin) advanceToAcks(nat, entry, lastMs);
     } else {
       if (packetsIn > 0) nat.history.hasData(entry, REMOTE, lastMs);
       if (packetsOut > 0) nat.history.hasData(entry, BACKEND, lastMs);

@@ -101,6 +101,25 @@ describe.each([
     expect([connection.sidesWithData, connection.flow.idleMs]).toEqual([[other], 0]);
   });
 
+  it("counts as no data if acknowledgements of the bytes before it pass first", () => {
+    const connection = new Connection();
+    connection.fin(side);
+    for (const acknowledged of [0, 1]) {
+      connection.acknowledge({ [side]: acknowledged });
+      connection.bench.elapse(1_000);
+    }
+    expect(connection.sidesWithData).toEqual([]);
+  });
+
+  it("follows a packet that nobody has acknowledged after a short pause", () => {
+    const connection = new Connection();
+    connection.acknowledge({});
+    connection.bench.nowMs += 200;
+    connection.kernel.idleForMs = 200;
+    connection.fin(side);
+    expect(connection.flow.idleMs).toBe(200);
+  });
+
   it("claims no pause if a new agent cannot tell whether data has preceded it", () => {
     const connection = new Connection();
     connection.restartAgent();
@@ -133,4 +152,12 @@ describe.each([
     const { flow } = connection;
     expect([flow[side].firstByteAtMs! - flow.firstPacketAtMs, flow.idleMs]).toEqual([PAUSE_MS, 200]);
   });
+});
+
+it("a client's reset ends the connection after a single byte that has followed the backend's FIN", () => {
+  const connection = new Connection();
+  connection.acknowledge({ remote: 1 });
+  connection.fin("backend");
+  connection.fin("remote", { after: 1, flags: "R" });
+  expect(connection.flow.state).toBe("hold-reset");
 });
