@@ -34,6 +34,8 @@ const SHARED = structs.shared;
 /** Maximum number of queues. Further processors share them. */
 const QUEUES = lengths.shared.queues;
 
+type MapEntries = Readonly<Record<string, number>>;
+
 export interface MuxProgramOptions {
   /** Outer source addresses of the program's packets. */
   readonly address: IpAddress;
@@ -43,8 +45,8 @@ export interface MuxProgramOptions {
   readonly largest: ArraySizes;
   /** Sizes at the start. Default: the smallest. */
   readonly sizes?: ArraySizes;
-  /** Path of the compiled programs. Default: `MUX_OBJECT`. */
-  readonly file?: string;
+  /** Opens the compiled programs, see `BpfObject`. Default: `MUX_OBJECT`. */
+  readonly open?: (constants: Uint32Array, shared: ReadonlyMap<string, number>, entries: MapEntries) => BpfObject;
   /** For measurements, see `measure.h`. */
   readonly isMeasured?: boolean;
 }
@@ -75,7 +77,7 @@ export class MuxProgram implements KernelMemory {
     this.queueCount = Math.min(QUEUES, 2 ** Math.ceil(Math.log2(options.queueCount)));
     this.largest = options.largest;
     this.sizes = options.sizes ?? smallestSizes(options.largest);
-    this.object = new BpfObject(this.#file, this.#constants(this.sizes), new Map(), this.#entries(this.sizes));
+    this.object = this.#open(this.#constants(this.sizes), new Map(), this.#entries(this.sizes));
     this.shared = freedWhenUnused(mapMemory(SHARED.sizeof, this.object.map(".bss").fd)).bytes;
     this.#shared = new DataView(this.shared);
     const bytes = mapBytes(this.sizes, this.queueCount);
@@ -95,7 +97,7 @@ export class MuxProgram implements KernelMemory {
     const changed = [...this.#reserved.keys()].filter((name) => before[name] !== after[name]);
     const kept = new Map([...this.object.maps].filter(([name]) => !changed.includes(name as MapName)));
     const entries = Object.fromEntries(changed.map((name) => [name, after[name]]));
-    return { sizes, changed, object: new BpfObject(this.#file, this.#constants(sizes), kept, entries) };
+    return { sizes, changed, object: this.#open(this.#constants(sizes), kept, entries) };
   }
 
   /**
@@ -111,8 +113,8 @@ export class MuxProgram implements KernelMemory {
     this.sizes = sizes;
   }
 
-  get #file(): string {
-    return this.#options.file ?? MUX_OBJECT;
+  get #open(): NonNullable<MuxProgramOptions["open"]> {
+    return this.#options.open ?? ((...args) => new BpfObject(MUX_OBJECT, ...args));
   }
 
   #entries(sizes: ArraySizes): Readonly<Record<MapName, number>> {

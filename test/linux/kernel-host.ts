@@ -32,7 +32,8 @@ import { mapMemory } from "../../lib/linux/system.js";
 import { addressWords } from "../../lib/packet/address-words.js";
 import { AgentBench, DIP, dipItem, muxItem, type Sent } from "../agent/dataplane/agent-kit.js";
 import { SEED } from "../packet/packet-kit.js";
-import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
+import { ObjectLoan } from "../site/kernel/object-loan.js";
+import { type SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
 import { ProgramRun } from "./run-program.js";
 import { wide } from "./wide.js";
 
@@ -78,9 +79,10 @@ export class HostKernel {
   translated = 0;
   logged = 0;
   readonly #clock = virtualKernelClock(() => this.nowMs);
-  readonly #host = new SimulatedObject("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }));
+  readonly #objects = new ObjectLoan();
+  readonly #host = this.#objects.open("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }));
   readonly #maps = mapsOf(this.#host, SHARED_MAPS);
-  readonly #local = new SimulatedObject(
+  readonly #local = this.#objects.open(
     "local",
     structOf(LOCAL_BPF.constants, { uplink: INTERFACE, tap: INTERFACE, ipv6_flag: 0 }),
     this.#maps,
@@ -198,8 +200,7 @@ export class HostKernel {
 
   close(): void {
     for (const run of this.#runs.values()) run.close();
-    this.#local.close();
-    this.#host.close();
+    this.#objects.giveBack();
   }
 
   #enter(packet: Uint8Array, mark: number): void {

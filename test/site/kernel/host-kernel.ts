@@ -46,7 +46,8 @@ import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { LOOPBACK, ProgramRun } from "../../linux/run-program.js";
 import { vethAt, FIRST_VETH } from "./veths.js";
 import { forwardedByKernel } from "./forwarded.js";
-import { SimulatedObject, virtualKernelClock } from "./simulated-object.js";
+import type { ObjectLoan } from "./object-loan.js";
+import { type SimulatedObject, virtualKernelClock } from "./simulated-object.js";
 
 /**
  * A test run does not tell by which interface a packet leaves. So the Ethernet destination that the programs write says
@@ -70,6 +71,7 @@ interface Veth {
 
 export interface HostKernelOptions {
   readonly env: Env;
+  readonly objects: ObjectLoan;
   readonly machine: MachineKernel;
   readonly config: FabricIoConfig;
   readonly dips: readonly DipConfig[];
@@ -101,10 +103,10 @@ export class HostKernel implements PacketIo {
   readonly #dipIds = new Map<DipConfig, DipId>();
 
   constructor(options: HostKernelOptions) {
-    const { env, config, dips, former } = (this.#options = options);
+    const { env, objects, config, dips, former } = (this.#options = options);
     const clock = (this.#clock = virtualKernelClock(() => env.clock.nowMs()));
     const kept = former === null ? new Map<string, number>() : mapsOf(former.#object, [...KEPT_MAPS]);
-    this.#object = new SimulatedObject("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
+    this.#object = objects.open("host", structOf(HOST_BPF.constants, { ipv6_flag: ipv6Flag() }), kept, {
       pending_flows: entriesFor(HOST_BPF.maps.pending_flows, 0),
     });
     this.#object.seed(new DataView(env.entropy(4).buffer).getUint32(0));
@@ -114,7 +116,7 @@ export class HostKernel implements PacketIo {
     this.kernelPorts = new PortTables(maps, this.kernel, clock);
     this.kernelSources = new CarriedFlows(maps, () => this.kernel.flush(), clock);
     const constants = structOf(LOCAL_BPF.constants, { uplink: LOOPBACK, tap: 0, ipv6_flag: ipv6Flag() });
-    this.#local = dips.some(isServer) ? new SimulatedObject("local", constants, maps) : null;
+    this.#local = dips.some(isServer) ? objects.open("local", constants, maps) : null;
     this.#logged = new LoggedPackets(new PacketLog(maps), (index) => this.#vethAt(index)?.dips, clock);
     this.#routes = new HostRouteMaps(maps);
     this.#routes.replace({ routes: new Map([["::/0", [ROUTER_HOP]]]), intoServer: ROUTER_HOP });
@@ -183,11 +185,9 @@ export class HostKernel implements PacketIo {
     this.#tap.stop();
   }
 
-  /** Frees the programs. They must not be attached any more. */
+  /** The programs must not be attached any more. */
   close(): void {
     for (const run of this.#runs.values()) run.close();
-    this.#local?.close();
-    this.#object.close();
   }
 
   /** Returns true if the agent does not get the packet. Also below. */

@@ -4,7 +4,6 @@
  */
 import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
-import { programFile } from "../../../lib/linux/bpf/bpf.js";
 import type { Env } from "../../../lib/runtime/env.js";
 import type { FabricIoConfig } from "../../../mux/config.js";
 import { NO_ROUTE } from "../../../mux/dataplane/offload/kernel-tables.js";
@@ -18,12 +17,12 @@ import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { TO_ROUTER, XDP } from "../../linux/kernel-bench.js";
 import { ProgramRun } from "../../linux/run-program.js";
 import { forwardedByKernel } from "./forwarded.js";
-import { SimulatedMemory, virtualKernelClock } from "./simulated-object.js";
-
-const OBJECT = programFile("simulated-mux.bpf.o", import.meta.url);
+import type { ObjectLoan } from "./object-loan.js";
+import { type SimulatedObject, virtualKernelClock } from "./simulated-object.js";
 
 export interface MuxKernelOptions extends LoadOptions {
   readonly env: Env;
+  readonly objects: ObjectLoan;
   readonly machine: MachineKernel;
   readonly config: FabricIoConfig;
   /** "xdp": as at a NIC, where the tc hook gets what XDP passes on. "tc": as at a veth. */
@@ -36,16 +35,20 @@ export class MuxKernel implements KernelForwarder {
   readonly #framer = new PacketFramer();
   readonly #runs = new Map<string, ProgramRun>();
   readonly #clock: KernelClock;
-  readonly #simulated: SimulatedMemory;
   #growth: TableGrowth | null = null;
 
   constructor(options: MuxKernelOptions) {
-    const { address, addressIpv6, layout } = (this.#options = options);
-    this.kernel = new MuxProgram({ address, addressIpv6, file: OBJECT, queueCount: 1, largest: largestSizes(layout) });
+    const { address, addressIpv6, layout, objects } = (this.#options = options);
+    this.kernel = new MuxProgram({
+      address,
+      addressIpv6,
+      open: (...args) => objects.open("mux", ...args),
+      queueCount: 1,
+      largest: largestSizes(layout),
+    });
     for (const own of [address, addressIpv6]) if (own) this.kernel.listOwn(own, false);
     this.kernel.hops.set(NO_ROUTE, [TO_ROUTER]);
     this.#clock = virtualKernelClock(() => options.env.clock.nowMs());
-    this.#simulated = new SimulatedMemory(this.kernel.object);
   }
 
   serve({ kernelTables }: MuxDataplane): void {
@@ -75,8 +78,6 @@ export class MuxKernel implements KernelForwarder {
   close(): void {
     this.#growth?.stop();
     this.#forgetPrograms();
-    this.#simulated.free();
-    this.kernel.object.close();
   }
 
   /** Runs the programs on a packet. Returns its tunnel packet if they forward it. */
@@ -103,7 +104,7 @@ export class MuxKernel implements KernelForwarder {
   #run(program: string): ProgramRun {
     const run = this.#runs.get(program) ?? new ProgramRun(this.kernel.object.program(program));
     this.#runs.set(program, run);
-    this.#simulated.follow(this.#clock);
+    (this.kernel.object as SimulatedObject).follow(this.#clock);
     return run;
   }
 

@@ -1,10 +1,12 @@
-/** The programs of a host, compiled with `simulated.h`: their clock and their random numbers follow the test. */
+/** The programs of a host or MUX, compiled with `simulated.h`: their clock and random numbers follow the test. */
 import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
 import { BpfObject, programFile } from "../../../lib/linux/bpf/bpf.js";
 import { mapMemory, type SharedMemory } from "../../../lib/linux/system.js";
 
 /** Offsets in `simulated` (simulated.h). */
 const SIMULATED = { nowNs: 0, random: 8, bytes: 16 };
+/** Initial value of `simulated.random`. */
+export const FIRST_RANDOM = 1;
 /** Time in ns for which the server has run when virtual time begins. The programs take a time of 0 for none. */
 const UPTIME_NS = 1_000_000_000_000n;
 
@@ -15,13 +17,13 @@ export const virtualKernelClock = (nowMs: () => number): KernelClock => ({
 
 type LoadOptions = ConstructorParameters<typeof BpfObject> extends [string, ...infer Rest] ? Rest : never;
 
-/** The clock and the random numbers of an object's programs. */
-export class SimulatedMemory {
+export class SimulatedObject extends BpfObject {
   readonly #memory: SharedMemory;
   readonly #simulated: DataView;
 
-  constructor(object: BpfObject) {
-    this.#memory = mapMemory(SIMULATED.bytes, object.map(".data").fd);
+  constructor(name: "host" | "local" | "mux", ...options: LoadOptions) {
+    super(programFile(`simulated-${name}.bpf.o`, import.meta.url), ...options);
+    this.#memory = mapMemory(SIMULATED.bytes, this.map(".data").fd);
     this.#simulated = new DataView(this.#memory.bytes);
   }
 
@@ -34,30 +36,8 @@ export class SimulatedMemory {
     this.#simulated.setBigUint64(SIMULATED.nowNs, clock.nowNs(), true);
   }
 
-  free(): void {
-    this.#memory.free();
-  }
-}
-
-export class SimulatedObject extends BpfObject {
-  readonly #simulated: SimulatedMemory;
-
-  constructor(name: "host" | "local", ...options: LoadOptions) {
-    super(programFile(`simulated-${name}.bpf.o`, import.meta.url), ...options);
-    this.#simulated = new SimulatedMemory(this);
-  }
-
-  seed(random: number): void {
-    this.#simulated.seed(random);
-  }
-
-  /** Call this before each run of a program. */
-  follow(clock: KernelClock): void {
-    this.#simulated.follow(clock);
-  }
-
   override close(): void {
-    this.#simulated.free();
+    this.#memory.free();
     super.close();
   }
 }

@@ -7,9 +7,11 @@ import type { LoadOptions } from "../../../mux/kernel/load-programs.js";
 import type { MachineKernel } from "../../kit/fake-datagrams.js";
 import { HostKernel } from "./host-kernel.js";
 import { MuxKernel } from "./mux-kernel.js";
+import { ObjectLoan } from "./object-loan.js";
 
 export class SiteKernels {
   readonly #machineOf: (env: Env) => MachineKernel;
+  readonly #objects = new ObjectLoan();
   /** By the address at which they get packets from the router. Also below. */
   readonly #muxes = new Map<string, MuxKernel>();
   readonly #hosts = new Map<string, HostKernel>();
@@ -27,7 +29,7 @@ export class SiteKernels {
     const place = [...new Set([...this.#muxes.keys(), io.listen])].indexOf(io.listen);
     const hook = place % 2 === 0 ? "xdp" : "tc";
     const machine = this.#machineOf(env);
-    const kernel = new MuxKernel({ ...options, env, machine, config: io, hook });
+    const kernel = new MuxKernel({ ...options, env, objects: this.#objects, machine, config: io, hook });
     this.#muxes.set(io.listen, kernel);
     return kernel;
   }
@@ -43,7 +45,7 @@ export class SiteKernels {
     const before = this.#hosts.get(io.listen);
     if (before !== undefined) this.#replaced.push(before);
     const former = machine.intercepts(io.listen) ? (before ?? null) : null;
-    const kernel = new HostKernel({ env, machine, config: io, dips, former });
+    const kernel = new HostKernel({ env, objects: this.#objects, machine, config: io, dips, former });
     this.#hosts.set(io.listen, kernel);
     return kernel;
   }
@@ -54,5 +56,6 @@ export class SiteKernels {
       kernel.close();
     this.#muxes.clear();
     this.#hosts.clear();
+    this.#objects.giveBack();
   }
 }
