@@ -154,6 +154,10 @@ export const isFirstFin = (nat: NatState, { entry, inner, isFromBackend }: HostP
   (inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) === TCP_FIN &&
   (nat.tcpFlags[entry]! & (isFromBackend ? FIN_INSIDE : FIN_OUTSIDE)) === 0;
 
+/** Bytes that the backend has last offered to receive, and at least 1. */
+export const receiveWindow = (nat: NatState, entry: number): number =>
+  Math.max(1, nat.window[entry]! << nat.windowScale[entry]!);
+
 /** Sequence number after the remote's last byte, or after its FIN. */
 export const endOfRemote = (nat: NatState, entry: number): number =>
   (nat.tcpFlags[entry]! & FIN_OUTSIDE) !== 0 ? nat.finOutside[entry]! : nat.history.sentUpTo(entry, REMOTE);
@@ -345,8 +349,7 @@ function trackReset(nat: NatState, { batch, inner, entry, isFromBackend }: HostP
   if (!isFromBackend && (nat.acks[entry]! & ACK_INSIDE) !== 0) {
     const sequence = batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE);
     const distance = (sequence - nat.ackInside[entry]!) | 0;
-    const window = Math.max(1, nat.window[entry]! << nat.windowScale[entry]!);
-    if (distance < 0 || distance >= window) return;
+    if (distance < 0 || distance >= receiveWindow(nat, entry)) return;
     if (distance !== 0 && sequence !== endOfRemote(nat, entry)) next = CLOSING;
   }
   nat.tcpFlags[entry] = isFromBackend ? flags & ~RESET_BY_REMOTE : flags | RESET_BY_REMOTE;

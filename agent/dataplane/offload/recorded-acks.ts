@@ -5,7 +5,7 @@
  */
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import type { NatState } from "../flows/nat-state.js";
-import { FIN_INSIDE, FIN_OUTSIDE } from "../flows/tcp-track.js";
+import { FIN_INSIDE, FIN_OUTSIDE, receiveWindow } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 
@@ -15,7 +15,10 @@ const INACCURACY_MS = 50;
 /** Brings the history's sequence numbers up to the entry's acknowledgements. A FIN fixes that of its side. */
 export function advanceToAcks(nat: NatState, entry: number, lastMs: number): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use, also below
-  if ((flags & FIN_OUTSIDE) === 0) nat.history.acknowledged(entry, REMOTE, nat.ackInside[entry]!, lastMs);
+  // A FIN outside the backend's window may be forged, and ends nothing.
+  const isInWindow = (nat.finOutside[entry]! - nat.ackInside[entry]!) >>> 0 <= receiveWindow(nat, entry);
+  if ((flags & FIN_OUTSIDE) === 0 || !isInWindow)
+    nat.history.acknowledged(entry, REMOTE, nat.ackInside[entry]!, lastMs);
   if ((flags & FIN_INSIDE) === 0) nat.history.acknowledged(entry, BACKEND, nat.ackOutside[entry]!, lastMs);
 }
 

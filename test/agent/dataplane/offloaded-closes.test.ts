@@ -161,3 +161,12 @@ it("a client's reset ends the connection after a single byte that has followed t
   connection.fin("remote", { after: 1, flags: "R" });
   expect(connection.flow.state).toBe("hold-reset");
 });
+
+it.each([1_000_000, -1_000_000])("a stray FIN %i bytes away makes no later data a retransmission", (after) => {
+  const connection = new Connection();
+  connection.fin("remote", { after });
+  connection.acknowledge({ remote: 500 });
+  connection.bench.elapse(1_000);
+  connection.fin("remote", { after: 500, flags: "A", bytes: 5 });
+  expect(connection.flow.remote.repeated).toBe(0);
+});

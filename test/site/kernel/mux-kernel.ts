@@ -2,6 +2,7 @@
  * The eBPF programs of a MUX in a virtual site. Each packet runs through them by BPF_PROG_TEST_RUN, and the process
  * gets only what they pass on. As on a server, they work while the process is paused, and end with it.
  */
+import assert from "node:assert/strict";
 import type { KernelClock } from "../../../agent/kernel/seen-clock.js";
 import { decodeFrame, PacketFramer } from "../../../lib/dataplane/fabric-frame.js";
 import type { Env } from "../../../lib/runtime/env.js";
@@ -18,7 +19,7 @@ import { TO_ROUTER, XDP } from "../../linux/kernel-bench.js";
 import { ProgramRun } from "../../linux/run-program.js";
 import { forwardedByKernel } from "./forwarded.js";
 import type { ObjectLoan } from "./object-loan.js";
-import { type SimulatedObject, virtualKernelClock } from "./simulated-object.js";
+import { SimulatedObject, virtualKernelClock } from "./simulated-object.js";
 
 export interface MuxKernelOptions extends LoadOptions {
   readonly env: Env;
@@ -102,9 +103,11 @@ export class MuxKernel implements KernelForwarder {
 
   /** Loads a program with its first packet: the verifier takes longer than many tests. */
   #run(program: string): ProgramRun {
-    const run = this.#runs.get(program) ?? new ProgramRun(this.kernel.object.program(program));
+    const { object } = this.kernel;
+    assert(object instanceof SimulatedObject);
+    const run = this.#runs.get(program) ?? new ProgramRun(object.program(program));
     this.#runs.set(program, run);
-    (this.kernel.object as SimulatedObject).follow(this.#clock);
+    object.follow(this.#clock);
     return run;
   }
 
