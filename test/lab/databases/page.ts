@@ -7,11 +7,12 @@ import { GALERA } from "./galera.js";
 import { POSTGRESQL } from "./postgresql.js";
 import { REDIS, startInstances } from "./redis.js";
 import type { Server } from "./server.js";
-import { ananta, CLIENT, given } from "./site.js";
+import { ananta, CLIENT, down, given } from "./site.js";
 
 export const followingPage: Check = {
   title: "docs/how-to/database-primary.md gives the primaries of PostgreSQL, Galera and Redis an address",
   async run() {
+    await down(); // the page shows the pool's first addresses, which earlier checks leave in quarantine
     const servers = await given(3);
     for (const database of [POSTGRESQL, REDIS]) {
       await database.start(servers);
