@@ -36,7 +36,6 @@ import { followEndpoint } from "./reused-entries.js";
 import {
   abortTcp,
   awaitsEnd,
-  hasBothFins,
   hasSeenBackend,
   isAborted,
   isFirstFin,
@@ -210,7 +209,7 @@ export class FlowLife {
       const mayBeFirstReset = (inner.tcpFlags & TCP_RST) !== 0 && awaitsEnd(nat, entry);
       const wasReset = isFromBackend && nat.isClosed(entry);
       trackTcp(nat, packet, nowMs);
-      if (pauseMs > 0 && !hasBothFins(nat, entry)) nat.history.closed(entry, nowMs, pauseMs);
+      if (pauseMs > 0) nat.history.closed(entry, nowMs, pauseMs);
       if (wasReset && !nat.isClosed(entry)) this.#keepalives.add(entry, nowMs);
       if (mayBeFirstReset && !awaitsEnd(nat, entry))
         traffic.count(entry, isFromBackend ? RESET_BY_MEMBER : RESET_BY_REMOTE);

@@ -149,13 +149,35 @@ export function isRemnant(nat: NatState, entry: number): boolean {
 export const hasFin = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) !== 0;
 
-/** The segment has a FIN and no SYN or RST, and its side has sent no FIN before. */
-export const isFirstFin = (nat: NatState, { entry, inner, isFromBackend }: HostPacket): boolean =>
-  (inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) === TCP_FIN &&
-  (nat.tcpFlags[entry]! & (isFromBackend ? FIN_INSIDE : FIN_OUTSIDE)) === 0;
+/**
+ * The segment has a FIN and no SYN or RST, and its side has sent no FIN before. An earlier FIN of the remote does not
+ * count if it has another sequence number, is unacknowledged and looks stray.
+ */
+export function isFirstFin(nat: NatState, packet: HostPacket): boolean {
+  const { entry, inner, isFromBackend } = packet;
+  if ((inner.tcpFlags & (TCP_SYN | TCP_RST | TCP_FIN)) !== TCP_FIN) return false;
+  const flags = nat.tcpFlags[entry]!; // the entry is in use
+  if ((flags & (isFromBackend ? FIN_INSIDE : FIN_OUTSIDE)) === 0) return true;
+  return (
+    !isFromBackend &&
+    (flags & FIN_OUTSIDE_ACKED) === 0 &&
+    isFinStray(nat, entry) &&
+    endOfFin(packet) !== nat.finOutside[entry]
+  );
+}
+
+/** The remote's last FIN is outside the backend's last known window, so it may be forged. Needs `FIN_OUTSIDE`. */
+export const isFinStray = (nat: NatState, entry: number): boolean =>
+  (nat.finOutside[entry]! - nat.ackInside[entry]!) >>> 0 > receiveWindow(nat, entry);
+
+/** Sequence number after the FIN of this segment. */
+function endOfFin({ batch, inner }: HostPacket): number {
+  const payloadBytes = inner.offset + inner.totalBytes - inner.payloadOffset;
+  return (batch.view.getInt32(inner.transportOffset + TCP_SEQUENCE) + payloadBytes + 1) | 0;
+}
 
 /** Bytes that the backend has last offered to receive, and at least 1. */
-export const receiveWindow = (nat: NatState, entry: number): number =>
+const receiveWindow = (nat: NatState, entry: number): number =>
   Math.max(1, nat.window[entry]! << nat.windowScale[entry]!);
 
 /** Sequence number after the remote's last byte, or after its FIN. */
@@ -248,13 +270,10 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   const hasAck = (segment & TCP_ACK) !== 0;
   const ack = view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
   if (isFin) {
-    const { transportOffset, payloadOffset } = inner;
-    const payloadBytes = inner.offset + inner.totalBytes - payloadOffset;
-    const end = (view.getInt32(transportOffset + TCP_SEQUENCE) + payloadBytes + 1) | 0;
-    const timestamp = isFromBackend ? readTimestamp(view, transportOffset, payloadOffset) : -1;
+    const timestamp = isFromBackend ? readTimestamp(view, inner.transportOffset, inner.payloadOffset) : -1;
     if (timestamp >= 0) nat.timestamp[entry] = timestamp;
     const otherFin = (isFromBackend ? nat.finOutside : nat.finInside)[entry]!;
-    trackFin(nat, entry, isFromBackend, end, hasAck && covers(ack, otherFin));
+    trackFin(nat, entry, isFromBackend, endOfFin(packet), hasAck && covers(ack, otherFin));
   }
   if (hasAck) trackAck(nat, entry, isFromBackend, ack);
   moveOn(nat, entry, isFromBackend, segment, hasDataOrFin(inner), nowMs);

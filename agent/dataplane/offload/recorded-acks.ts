@@ -5,7 +5,7 @@
  */
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_SEQUENCE } from "../../../lib/packet/tcp.js";
 import type { NatState } from "../flows/nat-state.js";
-import { FIN_INSIDE, FIN_OUTSIDE, receiveWindow } from "../flows/tcp-track.js";
+import { FIN_INSIDE, FIN_OUTSIDE, hasFin, isFinStray } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 
@@ -15,25 +15,26 @@ const INACCURACY_MS = 50;
 /** Brings the history's sequence numbers up to the entry's acknowledgements. A FIN fixes that of its side. */
 export function advanceToAcks(nat: NatState, entry: number, lastMs: number): void {
   const flags = nat.tcpFlags[entry]!; // the entry is in use, also below
-  // A FIN outside the backend's window may be forged, and ends nothing.
-  const isInWindow = (nat.finOutside[entry]! - nat.ackInside[entry]!) >>> 0 <= receiveWindow(nat, entry);
-  if ((flags & FIN_OUTSIDE) === 0 || !isInWindow)
-    nat.history.acknowledged(entry, REMOTE, nat.ackInside[entry]!, lastMs);
+  const ack = nat.ackInside[entry]!;
+  if ((flags & FIN_OUTSIDE) === 0 || isFinStray(nat, entry)) nat.history.acknowledged(entry, REMOTE, ack, lastMs);
+  // While a real FIN looked stray, the line above has moved `sentUpTo` back.
+  else if (ack === nat.finOutside[entry]) nat.history.setSentUpTo(entry, REMOTE, ack);
   if ((flags & FIN_INSIDE) === 0) nat.history.acknowledged(entry, BACKEND, nat.ackOutside[entry]!, lastMs);
 }
 
 /**
  * Brings the history's sequence numbers up to a side's first FIN. `recordedAck`: that side's newest acknowledgement
  * in the kernel's record, whose last packet is of `lastMs`. Returns the pause in ms before the FIN, or 0 if the
- * record's new packets may have come before the FIN.
+ * record's new packets may have come before the FIN, or if an earlier FIN has begun the close.
  */
 export function advanceToFin(
-  { history }: NatState,
+  nat: NatState,
   { entry, batch, inner, isFromBackend }: HostPacket,
   recordedAck: number,
   finMs: number,
   lastMs: number,
 ): number {
+  const { history } = nat;
   const side = isFromBackend ? BACKEND : REMOTE;
   const other = 1 - side;
   const beforeMs = Math.min(finMs, lastMs);
@@ -46,5 +47,6 @@ export function advanceToFin(
   const ahead = (recordedAck - history.sentUpTo(entry, other)) | 0;
   if (ahead > 1) history.acknowledged(entry, other, recordedAck, lastMs);
   else if (ahead === 1) history.setSentUpTo(entry, other, recordedAck); // may be a FIN that follows in the log
+  if (hasFin(nat, entry)) return 0;
   return isKnown && !hasData && lastMs > finMs - INACCURACY_MS ? history.pauseMs(entry, finMs) : 0;
 }

@@ -170,3 +170,36 @@ it.each([1_000_000, -1_000_000])("a stray FIN %i bytes away makes no later data 
   connection.fin("remote", { after: 500, flags: "A", bytes: 5 });
   expect(connection.flow.remote.repeated).toBe(0);
 });
+
+it("a FIN beyond the last known window is no stray one once it is acknowledged", () => {
+  const connection = new Connection();
+  const after = 1_000_000;
+  connection.fin("remote", { after });
+  for (const remote of [500, after + 1]) {
+    connection.acknowledge({ remote });
+    connection.bench.elapse(1_000);
+  }
+  connection.fin("remote", { after });
+  expect(connection.flow.remote.repeated).toBe(1);
+});
+
+it.each([1_000_000, -1_000_000])("the real FIN after a stray one %i bytes away is no retransmission", (after) => {
+  const connection = new Connection();
+  connection.fin("remote", { after });
+  connection.acknowledge({ remote: 501 });
+  connection.fin("remote", { after: 500 });
+  expect(connection.flow.remote.repeated).toBe(0);
+  connection.fin("remote", { after: 500 });
+  expect(connection.flow.remote.repeated).toBe(1);
+});
+
+it("a stray FIN between the real one and its retransmission does not move the close", () => {
+  const connection = new Connection();
+  connection.fin("remote");
+  const { closedAtMs, idleMs } = connection.flow;
+  expect(idleMs).toBe(PAUSE_MS);
+  connection.fin("remote", { after: 1_000_000 });
+  connection.bench.nowMs += 200;
+  connection.fin("remote");
+  expect(connection.flow).toMatchObject({ closedAtMs, idleMs });
+});
