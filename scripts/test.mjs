@@ -1,17 +1,24 @@
-// `npm test [-- vitest arguments]`: setup, unit tests, then the end-to-end tests one file at a time. It leaves out the
-// files in test/slow.ts, unless the arguments name files or tests.
-//   --slow           only those files: `npm run test:slow`
-//   --all            both
-//   --kernel         instead, the tests of the promises with the eBPF programs; without root, the exit code is 3
-//   --shuffle SEED   the files in another order
-// Each failure is named again at the end, as `FAIL  file > test: message`. The last line printed is `N passed, N failed`;
-// a test file that does not load counts as one failure. The seconds of each file are appended to the file that
-// ANANTA_TEST_TIMES names.
+// `npm test`: setup, unit tests, then the end-to-end tests one file at a time. A test file that does not load counts as
+// one failure.
 import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runNode } from "./child.mjs";
 import { root, setupOrReport } from "./setup.mjs";
+
+const USAGE = `Usage: npm test [-- [options] [FILE...] [options of vitest]]
+
+Runs the quick tests, or those whose path contains a FILE. It names each failure again at the end, and its last line is
+"N passed, N failed".
+
+  --slow           only the files in test/slow.ts, as \`npm run test:slow\`
+  --all            the quick and the slow files
+  --kernel         instead, the tests of the promises with the eBPF programs; without root, the exit code is 3
+  --shuffle SEED   the files in another order
+  -t PATTERN       only tests with this in their name; \`npx vitest --help\` lists the other options of vitest
+
+ANANTA_TEST_SEED is the seed of random tests (default 1). ANANTA_TEST_TIMES names a file for the seconds of each file.
+`;
 
 const reporter = join(root, "scripts", "vitest-reporter.mjs");
 const vitest = join(root, "node_modules", "vitest", "vitest.mjs");
@@ -20,6 +27,10 @@ const failures = [];
 let exitCode = 0;
 
 const given = process.argv.slice(2);
+if (given.includes("--help") || given.includes("-h")) {
+  process.stdout.write(USAGE);
+  process.exit(0);
+}
 const [, shuffleSeed] = given.includes("--shuffle") ? [...given.splice(given.indexOf("--shuffle"), 2), ""] : [];
 if (shuffleSeed !== undefined && !/^\d+$/.test(shuffleSeed)) {
   process.stderr.write("ananta: --shuffle needs a whole number, the seed of the order\n");
@@ -88,6 +99,7 @@ if (await setupOrReport()) {
   exitCode = Number(process.exitCode ?? 1);
   total.failed += 1;
 }
+if (total.passed + total.failed === 0) process.stderr.write(`ananta: no test has run for: ${given.join(" ")}\n`);
 if (total.failed > 0 || total.passed === 0) exitCode ||= 1;
 process.exitCode = exitCode;
 for (const failure of failures) process.stdout.write(`FAIL  ${failure}\n`);

@@ -219,6 +219,12 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     expect(last).toBe("10 passed, 0 failed");
   });
 
+  it("--help lists the options, and runs nothing", () => {
+    const { status, stdout, calls } = checkout("")(["--help"]);
+    expect({ status, calls }).toEqual({ status: 0, calls: [] });
+    expect(stdout).toMatch(/^ {2}--only WORD +only the steps/m);
+  });
+
   it("ends if the build fails", () => {
     const result = checkout()([], `*setup.mjs) exit 1 ;;`);
     expect(result).toMatchObject({ status: 1, last: "0 passed, 1 failed", calls: ["node scripts/setup.mjs"] });

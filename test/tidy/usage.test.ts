@@ -33,6 +33,15 @@ describe("--help", () => {
     for (const name of named) expect(text("test/chaos/usage.txt")).toContain(`  ${name} `);
   });
 
+  test("npm test lists each of its own options", () => {
+    const { stdout, status } = spawnSync(process.execPath, ["scripts/test.mjs", "--help"], {
+      cwd: ROOT,
+      encoding: "utf8",
+    });
+    expect(status).toBe(0);
+    for (const name of ["--slow", "--all", "--kernel", "--shuffle"]) expect(stdout).toContain(`  ${name} `);
+  });
+
   test("a benchmark's options come from its sources", () => {
     const told = help("bench", "policy", "--help");
     expect(told).toContain("Usage: npm run bench -- policy [options]");
