@@ -69,7 +69,7 @@ export function report(findings: Findings, out: string, print: (line: string) =>
   const summary = [
     ...faultTable(injected, workload.answeredMs),
     ...[...new Set(missed)].map((name) => `no effect, ${missed.filter((one) => one === name).length} times: ${name}`),
-    `${planned.length - unapplied.length} of ${planned.length} kinds of faults were applied`,
+    `${planned.length - unapplied.length} of ${planned.length} kinds of faults were applied, besides kills and the long pause of the leader`,
     "",
     `${judgement.operations} operations, ${judgement.unknown} of unknown outcome, ${workload.ledger.grants} grants, ${workload.ledger.releases} releases`,
     `seconds with a grant: ${percent(availability(workload.answeredMs, fromMs, toMs))}; longest time without one ${gapMs.toFixed(0)} ms`,
