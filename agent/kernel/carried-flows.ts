@@ -127,6 +127,12 @@ export class CarriedFlows implements KernelSources {
     return true;
   }
 
+  isHeld(flow: CarriedFlow): boolean {
+    const holds = (key: DataView): boolean =>
+      this.#flows.get(key, this.#flow) && this.#flow.getUint32(FLOW.record, true) === HELD;
+    return holds(this.#keys.fromWire(flow)) && holds(this.#keys.fromCarried(flow, flow.source));
+  }
+
   release(flow: CarriedFlow): void {
     this.#flush();
     this.#flows.delete(this.#keys.fromWire(flow));

@@ -36,7 +36,9 @@ const ITEMS = [
   endpointItem(80, 8_080),
   muxItem(),
 ];
+const COPY_SEED = 7;
 const HOP = { kind: "by-frame", interface: LOOPBACK, to: [2 << 24, 0, 0, 0], mtuBytes: 0xffff, weight: 1 } as const;
+const ALL_FLOWS = { vip: null, dipIds: new Set<DipId>(), locators: [], isAll: true };
 const DAY_MS = 86_400_000;
 
 let nowMs = 0;
@@ -49,6 +51,8 @@ class Carrier {
   readonly #host: SimulatedObject;
   readonly #local: SimulatedObject;
   readonly #log: LoggedPackets;
+  /** The file with the copy of its flows. */
+  readonly #file = new Uint8Array(4_096);
 
   /** `former`: the agent whose maps it takes over. `keys`: capacity of the map `flows`. */
   constructor({ former, keys }: { readonly former?: Carrier; readonly keys?: number } = {}) {
@@ -68,9 +72,10 @@ class Carrier {
     const kernelSources = new CarriedFlows(maps, () => kernel.flush(), clock);
     this.#log = new LoggedPackets(new PacketLog(maps), () => null, clock);
     this.bench = new AgentBench([], { kernel, kernelSources });
-    this.bench.change(...ITEMS.map((item) => ({ op: "upsert", item }) as const));
+    this.bench.agent.inheritFlows(former ? former.#file : new Uint8Array(), COPY_SEED);
     const sources = new Map([[BACKEND, [CARRIER]]]);
     this.bench.agent.setCarrierPlan({ ports: DEFAULT_CARRIER_PORTS, sources, faults: new Map() });
+    this.bench.change(...ITEMS.map((item) => ({ op: "upsert", item }) as const));
     this.bench.agent.prepare(this.bench.nowMs);
     this.elapse(0);
   }
@@ -79,6 +84,15 @@ class Carrier {
     nowMs += ms;
     this.#log.pass((batch) => this.bench.agent.track(batch, this.bench.nowMs));
     this.bench.elapse(ms);
+  }
+
+  /** Ticks for a time in which the file gets all flows. */
+  saveFlows(): void {
+    for (let ticks = 0; ticks < 100; ticks++) {
+      this.elapse(20);
+      const part = this.bench.agent.copyFlows(this.bench.nowMs);
+      if (part !== null) this.#file.set(part.bytes, part.offset);
+    }
   }
 
   /** Returns the packet that the backend gets. */
@@ -134,12 +148,36 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     ]);
   });
 
+  const repeatUnanswered = (carrier: Carrier): void => {
+    const request = tcp(CLIENT, `${VIP}:80`, "PA", { sequence: 1, acknowledgement: 1, payload: new Uint8Array(9) });
+    for (let copies = 0; copies < 3; copies++) carrier.fromClient(request);
+    for (const ms of [1_000, 1_000]) carrier.elapse(ms);
+  };
+  const close = (carrier: Carrier, source: string): void => {
+    carrier.toClient(tcp(SERVICE, source, "R", { sequence: 1 }));
+    carrier.elapse(20);
+  };
+  it.each([
+    ["keeps a connection that lacks answers", repeatUnanswered, 1],
+    ["keeps a connection that is captured", ({ bench }: Carrier) => bench.agent.watch([ALL_FLOWS]), 1],
+    ["forgets a connection that has ended", close, 0],
+  ])("%s, if its agent crashes while the file still calls it offloaded", (_, change, kept) => {
+    const former = new Carrier();
+    const source = open(former, CLIENT);
+    former.saveFlows();
+    change(former, source);
+    const next = new Carrier({ former });
+    next.elapse(20_000);
+    expect(next.bench.agent.openConnections()).toBe(kept);
+    expect(next.toClient(dataTo(source))).toBe(kept ? `${VIP}:80 > ${CLIENT}` : null);
+  });
+
   it("opens a connection whose source its agent has chosen while the kernel's map of flows is full", () => {
     const carrier = new Carrier({ keys: 2 });
     open(carrier, CLIENT);
     for (const ms of [20, 300]) carrier.elapse(ms);
     // During a capture, all flows begin in the agent.
-    carrier.bench.agent.watch([{ vip: null, dipIds: new Set(), locators: [], isAll: true }]);
+    carrier.bench.agent.watch([ALL_FLOWS]);
     const client = "198.51.100.7:40001";
     const source = open(carrier, client);
     carrier.elapse(20_000);

@@ -172,8 +172,16 @@ export class SourcePorts {
   }
 
   #takeInKernel(flow: NatFlow, isKnown = false): boolean {
-    const source = this.#sourceAt(flow.slot, flow.remoteInside, flow.remotePortInside);
-    return this.#kernel?.take({ ...flow.words(this.#tables), source }, isKnown) ?? true;
+    return this.#kernel?.take(this.#carried(flow), isKnown) ?? true;
+  }
+
+  /** True if the former process still held the source of this flow when it crashed (S1). */
+  wasHeld(flow: NatFlow): boolean {
+    return this.#kernel?.isHeld(this.#carried(flow)) === true;
+  }
+
+  #carried(flow: NatFlow): CarriedFlow {
+    return { ...flow.words(this.#tables), source: this.#sourceAt(flow.slot, flow.remoteInside, flow.remotePortInside) };
   }
 
   /** Prepares the kernel for the answers to a packet of a health check. Returns false if it must not be sent. */

@@ -13,6 +13,7 @@
  *      flow show them again.
  * (O4) The copy is not updated before all flows of the former process have entries or are given up.
  * (O5) A connection may have ended since its record was written. For offloaded ones, the kernel's tables decide.
+ *      One that the agent has just taken back from the kernel looks ended there, unless it is carried and so is held.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
@@ -163,6 +164,12 @@ export class FlowCopy {
   /** True if the record's connection was offloaded, or about to be (O5). */
   wasInKernel(at: number): boolean {
     return (this.#former![at + STATE]! & IS_IN_KERNEL) !== 0; // kept until `forgetFormer`
+  }
+
+  /** True if the record's backend has no agent. */
+  isCarried(at: number): boolean {
+    const { tables } = this.#parts;
+    return tables.carriers.has(tables.findDip(this.#former![at + DIP]!)); // kept until `forgetFormer`
   }
 
   /** Sets the TCP state of an entry that was created from the record. */

@@ -248,16 +248,17 @@ export class InheritedFlows {
 
   /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */
   #adoptCopied(index: number, nowMs: number): boolean {
-    const { addresses, copy, offload } = this.#parts;
-    if (offload.tookOver && copy.wasInKernel(index)) return true; // adopted from the kernel, or ended
+    const { addresses, copy, offload, sources } = this.#parts;
+    const wasInKernel = offload.tookOver && copy.wasInKernel(index);
+    if (wasInKernel && !copy.isCarried(index)) return true; // adopted from the kernel, or ended
     const flow = this.#flow;
     const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return false;
     const isPlain = flow.vip === flow.dip;
-    const entry = this.#create(direction, nowMs);
+    const entry = wasInKernel && !sources.wasHeld(flow) ? NOT_FOUND : this.#create(direction, nowMs);
     addresses.release(flow.remote);
     addresses.release(flow.vip);
-    if (entry === NOT_FOUND) return true; // already adopted from the kernel, or no room
+    if (entry === NOT_FOUND) return true; // already adopted from the kernel, ended, or no room
     copy.adopt(index, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
     offload.holdSource(entry);
