@@ -16,6 +16,8 @@
  *       (`flows/pinned-flows.ts`).
  *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
  *  (L4) An open TCP connection never moves.
+ *  (L5) A copy of a SYN may move a handshake whose answer the client has already accepted. If the new DIP refuses the
+ *       client's segments, they return to the former one. A carried flow's source then survives only in the kernel.
  */
 import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -26,17 +28,19 @@ import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN } from "./flows/nat-queues.js";
 import { INBOUND } from "./flows/nat-state.js";
-import { isForeign, isReturned } from "./flows/tcp-track.js";
+import { hasSeenBackend, isForeign, isReturned } from "./flows/tcp-track.js";
 import { findHairpin } from "./hairpin.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
 import { END_REPLACED, endOf } from "./records/flow-ends.js";
 import { SlotHash } from "./tables/slot-hash.js";
 
-/** Maximum number of flows for which `#asked` is kept. The oldest flow is evicted, and its search restarts. */
+/** Maximum number of flows in `#asked`, and in `#displaced`. The oldest one is evicted. */
 const SEARCHES_MAX = 10_000;
 
 export class DipChoice {
+  /** True if the last packet of `forPacket` returns to a former DIP (L5). It then needs no second chance. */
+  hasReturned = false;
   readonly #parts: HostParts;
   readonly #life: FlowLife;
   readonly #hash: SlotHash;
@@ -44,6 +48,8 @@ export class DipChoice {
   readonly #flow = { slot: 0, remote: 0, remotePort: 0, vip: 0, vipPort: 0, protocol: 0, ports: 0 };
   /** DIPs that have refused a flow, by its addresses and ports. */
   readonly #asked = new Map<string, Set<number>>();
+  /** DIPs from which a copy of the SYN has moved a flow (L5). */
+  readonly #displaced = new Map<string, Set<number>>();
 
   constructor(parts: HostParts, life: FlowLife) {
     this.#parts = parts;
@@ -54,10 +60,11 @@ export class DipChoice {
   /** Sets the DIP of a decapsulated packet that has ports, or needs none. */
   forPacket(packet: HostPacket, nowMs: number): void {
     const { tables, nat } = this.#parts;
+    this.hasReturned = false;
     if (!tables.locators.isShared(packet.slot)) return;
     const entry = this.#entryOf(packet, nowMs);
     const chosen = entry === NOT_FOUND ? this.#withoutEntry(packet, nowMs) : this.#forEntry(packet, entry, nowMs);
-    if (entry !== NOT_FOUND && chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
+    if (entry !== NOT_FOUND && chosen !== nat.dipSlot(entry)) this.#displace(entry, nowMs); // (L1)
     this.#assign(packet, chosen);
   }
 
@@ -73,7 +80,7 @@ export class DipChoice {
     else if (chosen === NOT_FOUND || !(this.#mayMove(entry) || isCarriedAnew()))
       this.#assign(packet, nat.dipSlot(entry));
     else {
-      if (chosen !== nat.dipSlot(entry)) this.#end(entry, nowMs); // (L1)
+      if (chosen !== nat.dipSlot(entry)) this.#displace(entry, nowMs); // (L1)
       this.#assign(packet, chosen);
     }
   }
@@ -137,15 +144,33 @@ export class DipChoice {
     if (slot !== NOT_FOUND) this.#parts.tables.assign(packet, slot);
   }
 
-  #end(entry: number, nowMs: number): void {
+  /** Ends the entry of the current flow, which moves to another DIP. */
+  #displace(entry: number, nowMs: number): void {
+    const { nat, tables } = this.#parts;
+    const mayReturn = this.#flow.protocol === PROTOCOL_TCP && !nat.isClosed(entry) && !isForeign(nat, entry); // (L5)
+    if (mayReturn) this.#dipsIn(this.#displaced).add(tables.dipId(nat.dipSlot(entry)));
+    this.#end(entry, nowMs, mayReturn && tables.carriers.has(nat.dipSlot(entry)));
+  }
+
+  #end(entry: number, nowMs: number, keepsSource = false): void {
     const { nat, offload } = this.#parts;
-    if (!isReturned(nat, entry)) offload.takeBack(entry); // a returned SYN's ports may have a newer kernel flow
+    // A returned SYN's ports may have a newer kernel flow.
+    if (!isReturned(nat, entry) && !keepsSource) offload.takeBack(entry);
     this.#life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
   }
 
   #key(): string {
     const { remote, vip, ports } = this.#flow;
     return `${remote} ${vip} ${ports}`;
+  }
+
+  /** Returns the set of the current flow in this map, and adds it if necessary. */
+  #dipsIn(flows: Map<string, Set<number>>): Set<number> {
+    const key = this.#key();
+    const dipIds = flows.get(key) ?? new Set<number>();
+    if (flows.size >= SEARCHES_MAX) flows.delete(flows.keys().next().value!); // it is not empty
+    flows.set(key, dipIds);
+    return dipIds;
   }
 
   #forgetSearch(nowMs: number): void {
@@ -205,14 +230,26 @@ export class DipChoice {
     const dipId = tables.dipId(nat.dipSlot(entry));
     const rule = tables.ruleOf(this.#flow.vip, PROTOCOL_TCP, this.#flow.vipPort, dipId);
     if (startsTcpFlow(packet.inner)) {
-      const named = this.#namedBy(packet);
-      if (named !== 0) return this.#slotOf(named);
       // As at a MUX, a retransmitted SYN goes to the same member while that member accepts new connections.
       const isCopy = !nat.isClosed(entry) && rule !== NOT_FOUND && tables.owners.serves(rule, dipId);
-      return isCopy ? NOT_FOUND : this.#byPort();
+      if (isCopy && tables.carriers.has(nat.dipSlot(entry)) && hasSeenBackend(nat, entry)) return NOT_FOUND; // (L5)
+      const named = this.#namedBy(packet);
+      return named !== 0 ? this.#slotOf(named) : isCopy ? NOT_FOUND : this.#byPort();
     }
+    const former = this.#displaced.size > 0 && isForeign(nat, entry) ? this.#takeDisplaced(dipId) : NOT_FOUND;
+    this.hasReturned = former !== NOT_FOUND;
+    if (this.hasReturned) return former;
     const mayBeHere = this.#life.unknown.hasInbound(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
     return mayBeHere && rule !== NOT_FOUND ? this.#nextSharer(rule, dipId) : NOT_FOUND;
+  }
+
+  /** Returns a DIP from which the flow was moved, each one once. */
+  #takeDisplaced(refusing: number): number {
+    const dipIds = this.#displaced.get(this.#key());
+    dipIds?.delete(refusing);
+    const [first = 0] = dipIds ?? [];
+    dipIds?.delete(first);
+    return this.#slotOf(first);
   }
 
   /**
@@ -223,10 +260,7 @@ export class DipChoice {
     const { owners, hasher, endpoints } = this.#parts.tables;
     if (hasher === null) return NOT_FOUND;
     const { remote, vip, vipPort, ports, protocol } = this.#flow;
-    const key = this.#key();
-    const asked = (this.#asked.get(key) ?? new Set<number>()).add(refusing);
-    if (this.#asked.size >= SEARCHES_MAX) this.#asked.delete(this.#asked.keys().next().value!); // it is not empty
-    this.#asked.set(key, asked);
+    const asked = this.#dipsIn(this.#asked).add(refusing);
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
     const count = owners.addFallbacks(rule, hash, owners.lookUp(owners.poolId(rule), hash));
     const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];

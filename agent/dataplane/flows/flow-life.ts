@@ -132,14 +132,15 @@ export class FlowLife {
 
   /**
    * True for an inbound TCP entry whose connection the backend has refused, or about which it stays silent after a
-   * restart. This holds for as long as the entry lives.
+   * restart. This holds for as long as the entry lives. Silence says nothing about a carried entry, which is no guess.
    */
   isForeign(entry: number, nowMs: number): boolean {
-    const { nat } = this.#parts;
+    const { nat, tables } = this.#parts;
     if (isForeign(nat, entry)) return true;
     const isSilent =
       this.unknown.isAfterRestart(nowMs) &&
       this.isUnanswered(entry) &&
+      !tables.carriers.has(nat.dipSlot(entry)) &&
       nat.history.packets(entry, REMOTE) >= SILENT_SEGMENTS &&
       nat.queues.idleMs(entry, nowMs) >= ANSWER_MS;
     if (isSilent) markForeign(nat, entry, true);
