@@ -15,20 +15,22 @@
  *       another view it chooses a member that its own view has in service, and reports the flow
  *       (`flows/pinned-flows.ts`).
  *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
- *  (L4) An open TCP connection never moves.
- *  (L5) A copy of a SYN may move a handshake whose answer the client has already accepted. If the new DIP refuses the
- *       client's segments, they return to the former one. A carried flow's source then survives only in the kernel.
+ *  (L4) An open TCP connection never moves, except a carried one for which the kernel has delivered another SYN.
+ *  (L5) A copy of a SYN may *displace* a flow whose answer the client has accepted. If the new DIP refuses the client's
+ *       segments, they return to the former one. A displaced carried flow keeps its source only in the kernel's pending
+ *       flows, so the pipeline displaces none that its backend has answered.
  */
 import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { hasPorts, isIcmp, startsTcpFlow } from "../../lib/packet/parse.js";
 import { readBackendTag, TAG_BITS, tagOf, TO_OWNER } from "../../lib/packet/backend-tag.js";
-import { TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
+import { TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SYN } from "../../lib/packet/tcp.js";
 import type { FlowLife } from "./flows/flow-life.js";
 import { HALF_OPEN } from "./flows/nat-queues.js";
 import { INBOUND } from "./flows/nat-state.js";
 import { hasSeenBackend, isForeign, isReturned } from "./flows/tcp-track.js";
+import { DISPLACED_MS } from "./flows/unknown-flows.js";
 import { findHairpin } from "./hairpin.js";
 import type { HostPacket } from "./host-packet.js";
 import type { HostParts } from "./host-parts.js";
@@ -38,6 +40,9 @@ import { SlotHash } from "./tables/slot-hash.js";
 /** Maximum number of flows in `#asked`, and in `#displaced`. The oldest one is evicted. */
 const SEARCHES_MAX = 10_000;
 
+/** Ids of DIPs, each with a time in ms, by a flow's addresses and ports. */
+type DipsByFlow = Map<string, Map<number, number>>;
+
 export class DipChoice {
   /** True if the last packet of `forPacket` returns to a former DIP (L5). It then needs no second chance. */
   hasReturned = false;
@@ -46,10 +51,9 @@ export class DipChoice {
   readonly #hash: SlotHash;
   /** Flow of the current packet. `slot`: any DIP of its locator. `ports`: as MUXes hash them. */
   readonly #flow = { slot: 0, remote: 0, remotePort: 0, vip: 0, vipPort: 0, protocol: 0, ports: 0 };
-  /** DIPs that have refused a flow, by its addresses and ports. */
-  readonly #asked = new Map<string, Set<number>>();
-  /** DIPs from which a copy of the SYN has moved a flow (L5). */
-  readonly #displaced = new Map<string, Set<number>>();
+  /** DIPs that have refused a flow, and those from which it was displaced (L5). */
+  readonly #asked: DipsByFlow = new Map();
+  readonly #displaced: DipsByFlow = new Map();
 
   constructor(parts: HostParts, life: FlowLife) {
     this.#parts = parts;
@@ -148,7 +152,10 @@ export class DipChoice {
   #displace(entry: number, nowMs: number): void {
     const { nat, tables } = this.#parts;
     const mayReturn = this.#flow.protocol === PROTOCOL_TCP && !nat.isClosed(entry) && !isForeign(nat, entry); // (L5)
-    if (mayReturn) this.#dipsIn(this.#displaced).add(tables.dipId(nat.dipSlot(entry)));
+    if (mayReturn) {
+      this.#dipsIn(this.#displaced).set(tables.dipId(nat.dipSlot(entry)), nowMs);
+      this.#life.unknown.displacedAtMs = nowMs;
+    }
     this.#end(entry, nowMs, mayReturn && tables.carriers.has(nat.dipSlot(entry)));
   }
 
@@ -164,10 +171,10 @@ export class DipChoice {
     return `${remote} ${vip} ${ports}`;
   }
 
-  /** Returns the set of the current flow in this map, and adds it if necessary. */
-  #dipsIn(flows: Map<string, Set<number>>): Set<number> {
+  /** Returns the DIPs of the current flow, which it adds to `flows` if necessary. */
+  #dipsIn(flows: DipsByFlow): Map<number, number> {
     const key = this.#key();
-    const dipIds = flows.get(key) ?? new Set<number>();
+    const dipIds = flows.get(key) ?? new Map<number, number>();
     if (flows.size >= SEARCHES_MAX) flows.delete(flows.keys().next().value!); // it is not empty
     flows.set(key, dipIds);
     return dipIds;
@@ -236,20 +243,26 @@ export class DipChoice {
       const named = this.#namedBy(packet);
       return named !== 0 ? this.#slotOf(named) : isCopy ? NOT_FOUND : this.#byPort();
     }
-    const former = this.#displaced.size > 0 && isForeign(nat, entry) ? this.#takeDisplaced(dipId) : NOT_FOUND;
+    const former = this.#takeDisplaced(packet, entry, nowMs);
     this.hasReturned = former !== NOT_FOUND;
     if (this.hasReturned) return former;
     const mayBeHere = this.#life.unknown.hasInbound(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
     return mayBeHere && rule !== NOT_FOUND ? this.#nextSharer(rule, dipId) : NOT_FOUND;
   }
 
-  /** Returns a DIP from which the flow was moved, each one once. */
-  #takeDisplaced(refusing: number): number {
+  /** Returns a DIP from which the flow was moved recently, each one once (L5). */
+  #takeDisplaced({ batch, inner }: HostPacket, entry: number, nowMs: number): number {
+    const { nat } = this.#parts;
+    if (!this.#life.unknown.hasDisplaced(nowMs) || !isForeign(nat, entry)) return NOT_FOUND;
+    if (nat.history.fitsSynAck(entry, batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT)))
+      return NOT_FOUND;
     const dipIds = this.#displaced.get(this.#key());
-    dipIds?.delete(refusing);
-    const [first = 0] = dipIds ?? [];
-    dipIds?.delete(first);
-    return this.#slotOf(first);
+    for (const [dipId, atMs] of dipIds ?? []) {
+      dipIds?.delete(dipId);
+      const slot = this.#slotOf(dipId);
+      if (nowMs - atMs < DISPLACED_MS && slot !== nat.dipSlot(entry) && this.#isOpen(dipId)) return slot;
+    }
+    return NOT_FOUND;
   }
 
   /**
@@ -260,7 +273,7 @@ export class DipChoice {
     const { owners, hasher, endpoints } = this.#parts.tables;
     if (hasher === null) return NOT_FOUND;
     const { remote, vip, vipPort, ports, protocol } = this.#flow;
-    const asked = this.#dipsIn(this.#asked).add(refusing);
+    const asked = this.#dipsIn(this.#asked).set(refusing, 0);
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
     const count = owners.addFallbacks(rule, hash, owners.lookUp(owners.poolId(rule), hash));
     const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];

@@ -66,7 +66,7 @@ export interface KernelSources {
   isOutdated(flow: CarriedFlow): boolean;
   /** Reserves the source of a flow of the pipeline, until `release` or `KernelFlows.add`. False: the map is full. */
   hold(flow: CarriedFlow): boolean;
-  /** True after `hold` and before `release`, also of a previous agent process. */
+  /** True if both keys that `hold` writes are still there. A previous agent process may have written them. */
   isHeld(flow: CarriedFlow): boolean;
   release(flow: CarriedFlow): void;
   /** Releases the sources that a previous agent process reserved and this process has not. */

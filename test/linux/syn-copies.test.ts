@@ -35,7 +35,7 @@ function poolOf(dipIds: readonly number[], locator: string): readonly HostItem[]
   ] as readonly HostItem[];
 }
 
-/** `isNew`: its agent has just restarted, and so takes a backend's silence for a refusal. */
+/** `isNew`: its agent has just restarted. The pipeline gives a copy to the backend that has answered the first SYN. */
 function carrier(hasKernel: boolean, isNew = false): Host {
   const host = new Carrier({ services: poolOf([1, 2], CARRIER) });
   if (isNew) host.bench.agent.restarted();
@@ -176,6 +176,19 @@ describe.skipIf(!isRoot).each([
     for (let copies = 0; copies < 6; copies++) connection.send("A", first);
     host.elapse(2_000);
     expect(connection.request(first)).toBe("A");
+  });
+
+  it("and the client has chosen a backend on another host", () => {
+    const { connection, second } = answeredOnce();
+    connection.send("S", 0, second);
+    expect(connection.request(77_000_000), "this host's answer").toBeUndefined();
+  });
+
+  it("and a stray segment precedes the client's acknowledgement of the last answer", () => {
+    const { connection, second } = answeredOnce();
+    connection.send("S", 0, second);
+    connection.send("A", 77_000_000);
+    expect(connection.request(connection.answers[1]!)).toBe("A");
   });
 
   it("and the client has got only the last answer", () => {

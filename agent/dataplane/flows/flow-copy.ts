@@ -13,7 +13,7 @@
  *      flow show them again.
  * (O4) The copy is not updated before all flows of the former process have entries or are given up.
  * (O5) A connection may have ended since its record was written. For offloaded ones, the kernel's tables decide.
- *      One that the agent has just taken back from the kernel looks ended there, unless it is carried and so is held.
+ *      One that the agent has just taken back looks ended there. Only a carried one still has keys, for its source.
  */
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";

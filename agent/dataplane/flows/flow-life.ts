@@ -132,7 +132,7 @@ export class FlowLife {
 
   /**
    * True for an inbound TCP entry whose connection the backend has refused, or about which it stays silent after a
-   * restart. This holds for as long as the entry lives. Silence says nothing about a carried entry, which is no guess.
+   * restart, unless it is carried: its source then shows that it began here. This holds for the entry's lifetime.
    */
   isForeign(entry: number, nowMs: number): boolean {
     const { nat, tables } = this.#parts;

@@ -17,7 +17,12 @@ const UNKNOWN_CONNECTIONS_MS = NAT_TIMEOUTS.establishedMs;
 /** Age in ms at which the kernel's stats are read again. The ticks of a busy host read them more often. */
 const STATS_AGE_MS = 100;
 
+/** Time in ms in which a flow may return to the backend from which a copy of its SYN has moved it. */
+export const DISPLACED_MS = 10_000;
+
 export class UnknownFlows {
+  /** Time in ms of the last such move (`dip-choice.ts`, L5). */
+  displacedAtMs = -Infinity;
   readonly #kernel: KernelStats;
   /** Time in ms at which a TCP flow, and a UDP flow, last got no entry for lack of room. */
   #refusedAtMs = -Infinity;
@@ -73,6 +78,10 @@ export class UnknownFlows {
   /** A TCP flow recently got no entry for lack of room, so backends have flows that this host does not know. */
   hasRefused(nowMs: number): boolean {
     return nowMs - this.#refusedAtMs < UNKNOWN_FLOWS_MS;
+  }
+
+  hasDisplaced(nowMs: number): boolean {
+    return nowMs - this.displacedAtMs < DISPLACED_MS;
   }
 
   /** Backends may have inbound flows without an entry. */

@@ -253,7 +253,7 @@ export class InheritedFlows {
     if (wasInKernel && !copy.isCarried(index)) return true; // adopted from the kernel, or ended
     const flow = this.#flow;
     const direction = copy.read(index, flow);
-    if (direction === NOT_FOUND) return false;
+    if (direction === NOT_FOUND) return wasInKernel;
     const isPlain = flow.vip === flow.dip;
     const entry = wasInKernel && !sources.wasHeld(flow) ? NOT_FOUND : this.#create(direction, nowMs);
     addresses.release(flow.remote);
