@@ -79,19 +79,9 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const isNewest = (all[0]?.record.firstPacketAtMs ?? 0) <= (found?.firstPacketAtMs ?? 0);
   // Only packets to a VIP pass a MUX: replies of an inbound flow, and packets of an outbound one, do not.
   const { response: path } = await client.read(operator.explainFlow, { flow: found?.flow ?? flow });
+  const common = { flow, returns, silent };
   if (found === undefined)
-    return {
-      flow,
-      record: null,
-      returns,
-      verdict: null,
-      timer: null,
-      muxes: [],
-      ledger: null,
-      others: 0,
-      silent,
-      path,
-    };
+    return { ...common, record: null, verdict: null, timer: null, muxes: [], ledger: null, others: 0, path };
   const isOnly = all.length <= 1;
   const known = found.isOutbound || !isNewest ? [] : muxesOf(path, found, client.clock.wallMs());
   const muxes = known.filter(({ resetAtMs }) => isOnly || resetAtMs !== null);
@@ -100,19 +90,8 @@ export async function whyFlow(client: Client, flow: Flow, atMs: number | null): 
   const verdict = resetByMux(muxes) ?? connectionVerdict(record, silent.length === 0);
   const timer = isFine(verdict) ? null : commonTimer(verdict, await failedLike(client, record));
   const leftBy = await whyThisVip(client, record);
-  return {
-    flow,
-    record,
-    returns,
-    verdict,
-    timer,
-    muxes,
-    ledger,
-    leftBy,
-    others: connections.length - index - 1,
-    silent,
-    path: null,
-  };
+  const others = connections.length - index - 1;
+  return { ...common, record, verdict, timer, muxes, ledger, leftBy, others, path: null };
 }
 
 const connectionsIn = ({ flows }: ananta.v1.FindFlowsResponse): readonly Connection[] =>
@@ -178,19 +157,8 @@ async function failedLike(client: Client, { flow, isOutbound, vip, tenant, dip }
   return response.flows.map(recordOf);
 }
 
-function documentOf({
-  flow,
-  record,
-  returns,
-  verdict,
-  timer,
-  muxes,
-  ledger,
-  leftBy,
-  others,
-  silent,
-  path,
-}: Answer): Readonly<Record<string, unknown>> {
+function documentOf(answer: Answer): Readonly<Record<string, unknown>> {
+  const { flow, record, returns, verdict, timer, muxes, ledger, leftBy, others, silent, path } = answer;
   const document = { apiVersion: API_VERSION, kind: "FlowReport", flow: formatFlow(flow), found: record !== null };
   if (record === null || verdict === null) {
     const steps = (path?.steps ?? []).map(({ what, found }) => ({ what, found }));
