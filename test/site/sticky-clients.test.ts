@@ -174,7 +174,8 @@ describe("a sticky client", () => {
     const { dataplane } = agent;
     expect(dataplane.needsTicks()).toBe(false);
     await site.world.runUntil(() => dataplane.needsTicks(), 5_000, "the next report");
-    // A change through the Managers would arrive too late.
+    // A change through the Managers would arrive too late. They must not repair this one either.
+    for (const { nodeId } of site.managers.replicas) site.managers.kill(nodeId);
     const items = [...dataplane.tables.items()].filter(({ kind }) => kind !== "rule");
     expect(dataplane.tables.apply({ kind: "snapshot", items }, agent.status().inForce.index)).toBe("in-force");
     await site.advance(1_000);
