@@ -9,7 +9,7 @@
  *      leave a pool without a member. Without Managers the host probes decide, unless no host of the pool answers: the
  *      fault may then be this MUX's.
  * (V3) The later term of an active member wins, whoever has begun it. This MUX begins one only without Managers, and
- *      never in a fenced pool.
+ *      never in a fenced pool. A member that has begun to serve without them does not wait again when they return.
  * (V4) A host whose agent is stalled or missing keeps its flows. It gets no new ones while an equally healthy member
  *      has a working agent.
  */
@@ -199,11 +199,18 @@ export class EffectivePools {
     const heard = members.map((member) => this.#reportOn(pool, member)?.term);
     let term: ActiveTerm = active;
     for (const other of [this.termOf(poolId), ...heard]) if (other && isLaterTerm(other, term)) term = other;
-    if (hasManagers && term === active) return pool;
+    if (hasManagers && term === active && !this.#servesAlready(pool, active)) return pool;
     // Drop `waiting`: the Managers have not begun this term, or are gone, so they would never end the wait.
     const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
     const mayReturn = isHealing && members.some((member) => member.silent && memberIdOf(member) === term.dipId);
     const dipId = hasManagers || mayReturn ? null : successorIn(this.#withoutAbsent(known));
     return dipId === null ? known : { ...pool, active: { epoch: term.epoch + 1, dipId } };
+  }
+
+  /** True if the member of a term that the Managers still call waiting has begun to serve while they were gone. */
+  #servesAlready(pool: MuxPoolItem, { waiting, ...term }: ActiveMember): boolean {
+    if (waiting !== true || !isEqual(this.termOf(pool.poolId), term)) return false;
+    const reports = pool.members.map((member) => memberIdOf(member) === term.dipId && this.#reportOn(pool, member));
+    return reports.some((report) => report && report.verdict === "passing" && !isLaterTerm(term, report.term ?? term));
   }
 }

@@ -162,17 +162,24 @@ it("keeps the order without Managers, and reports the runs afterwards", async ()
   expect(await health()).toMatch(/host-2 +up +active, epoch 2; command up succeeded/);
 });
 
-it("finishes a switch during which the Managers die", async () => {
-  await start("available", false, { timeoutSeconds: 5 });
+it.each([
+  ["", false, false],
+  [", to a cold standby", true, false],
+  [", and the former member's agent", false, true],
+])("finishes a switch during which the Managers die%s", async (_, isCold, losesAgent) => {
+  await start("available", isCold, { timeoutSeconds: 5 });
   made.behaviour.set("1 down", { ms: 4_000 });
   await made.dbs.ananta("pool switch db host-2 --timeout 1s");
   made.dbs.killManagers();
   await expectServing(2, 18_000);
   expect(gapMs(1, 2)).toBeGreaterThanOrEqual(0);
+  const sessions = await made.dbs.sessions();
+  if (losesAgent) made.dbs.site.killAgent(1);
   await made.dbs.restartManagers();
   let missed = 0;
   for (let looks = 0; looks < 100; looks++) missed += Number((await made.dbs.reached()).join() !== "db2");
-  expect(missed, "tenths of a second without service").toBeLessThanOrEqual(10);
+  expect(missed, "tenths of a second without service").toBe(0);
+  expect(sessions.map(({ end }) => end)).toEqual(sessions.map(() => null));
 });
 
 it("a successor that is cut off while it waits does not displace the one that follows it", async () => {
