@@ -17,8 +17,8 @@
  *  (L3) A packet that the kernel has delivered belongs to the DIP that it has chosen, whatever the tables say by now.
  *  (L4) An open TCP connection never moves, except a carried one for which the kernel has delivered another SYN.
  *  (L5) A copy of a SYN may *displace* a flow whose answer the client has accepted. If the new DIP refuses the client's
- *       segments, they return to the former one. A displaced carried flow keeps its source only in the kernel's pending
- *       flows, so the pipeline displaces none that its backend has answered.
+ *       segments within `DISPLACED_MS`, they return to the former one. A displaced carried flow keeps its source only
+ *       among the kernel's pending flows, so the pipeline leaves an answered one at a member that still serves.
  */
 import { RANGE_SHIFT } from "../../lib/dataplane/layouts.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
@@ -40,7 +40,7 @@ import { SlotHash } from "./tables/slot-hash.js";
 /** Maximum number of flows in `#asked`, and in `#displaced`. The oldest one is evicted. */
 const SEARCHES_MAX = 10_000;
 
-/** Ids of DIPs, each with a time in ms, by a flow's addresses and ports. */
+/** Ids of DIPs by a flow's addresses and ports. In `#displaced`, each has the time of the move in ms. */
 type DipsByFlow = Map<string, Map<number, number>>;
 
 export class DipChoice {

@@ -9,7 +9,7 @@
  *      leave a pool without a member. Without Managers the host probes decide, unless no host of the pool answers: the
  *      fault may then be this MUX's.
  * (V3) The later term of an active member wins, whoever has begun it. This MUX begins one only without Managers, and
- *      never in a fenced pool. A member that has begun to serve without them does not wait again when they return.
+ *      never in a fenced pool. A member that has begun to serve without them goes on while it passes its check.
  * (V4) A host whose agent is stalled or missing keeps its flows. It gets no new ones while an equally healthy member
  *      has a working agent.
  */
@@ -200,7 +200,7 @@ export class EffectivePools {
     let term: ActiveTerm = active;
     for (const other of [this.termOf(poolId), ...heard]) if (other && isLaterTerm(other, term)) term = other;
     if (hasManagers && term === active && !this.#servesAlready(pool, active)) return pool;
-    // Drop `waiting`: the Managers have not begun this term, or are gone, so they would never end the wait.
+    // Drop `waiting`: the Managers do not know this term, are gone, or have not yet learnt that the wait is over.
     const known = { ...pool, active: { epoch: term.epoch, dipId: term.dipId } };
     const mayReturn = isHealing && members.some((member) => member.silent && memberIdOf(member) === term.dipId);
     const dipId = hasManagers || mayReturn ? null : successorIn(this.#withoutAbsent(known));
@@ -208,8 +208,12 @@ export class EffectivePools {
   }
 
   /** True if the member of a term that the Managers still call waiting has begun to serve while they were gone. */
-  #servesAlready(pool: MuxPoolItem, { waiting, ...term }: ActiveMember): boolean {
-    if (waiting !== true || !isEqual(this.termOf(pool.poolId), term)) return false;
+  #servesAlready(pool: MuxPoolItem, active: ActiveMember): boolean {
+    const { waiting, ...term } = active;
+    const before = this.#pools.get(pool.poolId);
+    // A MUX that knew the term as waiting has stored it as begun only without Managers.
+    if (waiting !== true || !isEqual(before?.sent.active, active) || !isEqual(before?.stored.active, term))
+      return false;
     const reports = pool.members.map((member) => memberIdOf(member) === term.dipId && this.#reportOn(pool, member));
     return reports.some((report) => report && report.verdict === "passing" && !isLaterTerm(term, report.term ?? term));
   }

@@ -35,7 +35,7 @@ function poolOf(dipIds: readonly number[], locator: string): readonly HostItem[]
   ] as readonly HostItem[];
 }
 
-/** `isNew`: its agent has just restarted. The pipeline gives a copy to the backend that has answered the first SYN. */
+/** Without the kernel, a copy goes to the backend that has answered. `isNew`: the agent has just restarted. */
 function carrier(hasKernel: boolean, isNew = false): Host {
   const host = new Carrier({ services: poolOf([1, 2], CARRIER) });
   if (isNew) host.bench.agent.restarted();

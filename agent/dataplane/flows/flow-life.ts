@@ -132,7 +132,8 @@ export class FlowLife {
 
   /**
    * True for an inbound TCP entry whose connection the backend has refused, or about which it stays silent after a
-   * restart, unless it is carried: its source then shows that it began here. This holds for the entry's lifetime.
+   * restart. This holds for as long as the entry lives. A carried entry's silence does not count: its source shows that
+   * the backend got the SYN.
    */
   isForeign(entry: number, nowMs: number): boolean {
     const { nat, tables } = this.#parts;

@@ -21,7 +21,7 @@ const STATS_AGE_MS = 100;
 export const DISPLACED_MS = 10_000;
 
 export class UnknownFlows {
-  /** Time in ms of the last such move (`dip-choice.ts`, L5). */
+  /** Time in ms at which a flow was last displaced (`dip-choice.ts`, L5). */
   displacedAtMs = -Infinity;
   readonly #kernel: KernelStats;
   /** Time in ms at which a TCP flow, and a UDP flow, last got no entry for lack of room. */

@@ -246,7 +246,7 @@ export class InheritedFlows {
     return member ?? own.find((slot) => !served.includes(slot)) ?? served[0]!; // it is not empty
   }
 
-  /** Creates the entry of a flow in the copy. False: its DIP is not in the tables yet. */
+  /** Creates the entry of a flow in the copy. False: try again when the tables have its DIP. */
   #adoptCopied(index: number, nowMs: number): boolean {
     const { addresses, copy, offload, sources } = this.#parts;
     const wasInKernel = offload.tookOver && copy.wasInKernel(index);
