@@ -28,7 +28,7 @@ import { LOOPBACK, runTc } from "./run-program.js";
 
 export const CARRIER = "10.0.0.3" as IpAddress;
 /** Their DIPs have the ids 1 and 2. */
-export const CARRIED_BACKENDS = ["10.9.0.1", "10.9.0.2"] as readonly IpAddress[];
+export const CARRIED_BACKENDS = ["10.9.0.1", "10.9.0.2"] as [IpAddress, IpAddress];
 const DIPS = CARRIED_BACKENDS.map(
   (backend, at) =>
     ({

@@ -117,10 +117,12 @@ class Connection {
       this.received.push(kind);
       if (kind === "SA") this.answers.push(sequence + 1);
     };
-    if (flags === "S" && this.closedAt.has(dipId)) return answer("RA", 0, 1);
-    if (flags === "S" && !this.#sockets.has(flow)) this.#sockets.set(flow, 1_000_000 * (this.#sockets.size + 1));
+    const isClosed = this.closedAt.has(dipId);
+    if (flags === "S" && !isClosed && !this.#sockets.has(flow))
+      this.#sockets.set(flow, 1_000_000 * (this.#sockets.size + 1));
     const next = this.#sockets.get(flow);
-    if (flags === "S") answer("SA", next! - 1, 1);
+    if (flags === "S" && isClosed) answer("RA", 0, 1);
+    else if (flags === "S") answer("SA", next! - 1, 1);
     else if (next !== acknowledgement) answer("R", acknowledgement, 0);
     else if (flags === "PA") answer("A", next, 10);
   }

@@ -11,7 +11,7 @@ const TERM = { epoch: 2, dipId: NEXT };
 
 function poolWith(active: ActiveMember): MuxPoolItem {
   const members = [FORMER, NEXT].map((dipId) => ({ dipId, weight: 1 }));
-  return { kind: "pool", poolId, maxMembers: 5, members, active } as MuxPoolItem;
+  return { kind: "pool", poolId, maxMembers: 5, members, active };
 }
 
 function healthOf(hasManagers: boolean, verdict: HealthVerdict) {
