@@ -247,7 +247,7 @@ export class HostPipeline {
       const entry = this.#inherited.adoptConnection(flow, nowMs);
       if (entry === NOT_FOUND) continue;
       this.pinned.adopted(entry, nowMs);
-      this.sticky.track(entry, nowMs);
+      if (!flow.isHalfOpen) this.sticky.track(entry, nowMs);
       this.#life.onChange(entry, false);
     }
   }

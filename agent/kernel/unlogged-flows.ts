@@ -15,7 +15,7 @@ import { idleMs } from "./seen-clock.js";
 
 const { flow_key: KEY, pending_flow: PENDING, endpoint_key: ENDPOINT, tcp_state: TCP_STATE } = HOST_BPF.structs;
 const GAPS = inWords(HOST_BPF.structs.overflow_state);
-const { LOGGED } = HOST_BPF.enums.stage;
+const { HALF_OPEN, LOGGED } = HOST_BPF.enums.stage;
 /** Value of `pending_flow.closed` after the client's FIN. The backend may still answer. */
 const CLIENT_CLOSED = 1;
 /** Time in ms before `log_state.alive` in which a flow is still pending, as in `is_recent`. */
@@ -59,6 +59,7 @@ export class UnloggedFlows {
         source: isCarried ? { address: seen, port, index: 0 } : undefined,
         vip: readAddress(value, PENDING.endpoint + ENDPOINT.vip),
         vipPort: value.getUint16(PENDING.endpoint + ENDPOINT.port),
+        isHalfOpen: value.getUint32(PENDING.stage, true) === HALF_OPEN,
         nextOfRemote: value.getInt32(PENDING.tcp_state + TCP_STATE.next, true),
         nextOfBackend: value.getInt32(PENDING.tcp_state + TCP_STATE.next + 4, true),
       });
@@ -67,9 +68,10 @@ export class UnloggedFlows {
   }
 }
 
-/** True for a `struct pending_flow` of an established connection that may not have been offloaded at `alive`. */
+/** True for a `struct pending_flow` of an answered connection that may not have been offloaded at `alive`. */
 const wasPending = (value: DataView, alive: number): boolean =>
   value.getUint16(PENDING.endpoint + ENDPOINT.protocol, true) === PROTOCOL_TCP &&
-  value.getUint32(PENDING.stage, true) === LOGGED &&
+  (value.getUint32(PENDING.stage, true) === LOGGED ||
+    (value.getUint32(PENDING.stage, true) === HALF_OPEN && value.getUint8(PENDING.is_answered) !== 0)) &&
   value.getUint8(PENDING.closed) <= CLIENT_CLOSED &&
   idleMs(alive, value.getUint32(PENDING.begun, true)) <= PENDING_MS;

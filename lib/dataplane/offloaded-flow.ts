@@ -171,6 +171,8 @@ export interface UnloggedFlow extends Omit<OffloadedFlow, "protocol" | "locator"
   /** Next TCP sequence number of each end. */
   readonly nextOfRemote: number;
   readonly nextOfBackend: number;
+  /** True if the client has not acknowledged the SYN-ACK yet. */
+  readonly isHalfOpen: boolean;
 }
 
 export interface InheritedFlow {

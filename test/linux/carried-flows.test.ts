@@ -10,9 +10,11 @@ import { isRoot, needsRoot } from "./namespace.js";
 const SERVICE = `${CARRIED_BACKENDS[0]}:8080`;
 const DAY_MS = 86_400_000;
 
+const sourceOf = (toBackend: Uint8Array): string => `${CARRIER}:${sourcePortOf(toBackend)}`;
+
 /** Opens a connection. Returns the address and port that the backend sees. */
 function open(carrier: Carrier, client: string): string {
-  const source = `${CARRIER}:${sourcePortOf(carrier.fromClient(tcp(client, `${VIP}:80`, "S")))}`;
+  const source = sourceOf(carrier.fromClient(tcp(client, `${VIP}:80`, "S")));
   expect(carrier.toClient(tcp(SERVICE, source, "SA", { acknowledgement: 1 }))).toBe(`${VIP}:80 > ${client}`);
   carrier.fromClient(tcp(client, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 1 }));
   return source;
@@ -38,6 +40,24 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
       `${VIP}:80 > ${clients[1]}`,
       null,
     ]);
+  });
+
+  it("completes the handshakes that a crashed agent had seen answered, and lets the abandoned ones time out", () => {
+    const former = new Carrier();
+    const clients = [CLIENT, "198.51.100.7:40001", "198.51.100.7:40002"] as const;
+    const sources = clients.map((client) => sourceOf(former.fromClient(tcp(client, `${VIP}:80`, "S"))));
+    for (const source of sources.slice(0, 2)) former.toClient(tcp(SERVICE, source, "SA", { acknowledgement: 1 }));
+    former.elapse(20);
+    const next = new Carrier({ former });
+    for (let ticks = 0; ticks < 8; ticks++) next.elapse(250);
+    const states = () =>
+      next.bench.agent.findFlows({ state: "open" }, 9, next.bench.nowMs).flows.map(({ state }) => state);
+    expect(states(), "the third one was not answered").toEqual(["half-open", "half-open"]);
+    const acknowledgement = tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 1 });
+    expect(sourceOf(next.fromClient(acknowledgement))).toBe(sources[0]);
+    for (let ticks = 0; ticks < 12; ticks++) next.elapse(10_000);
+    expect(states()).toEqual(["established"]);
+    expect(next.toClient(dataTo(sources[0]!))).toBe(`${VIP}:80 > ${CLIENT}`);
   });
 
   const repeatUnanswered = (carrier: Carrier): void => {

@@ -133,7 +133,8 @@ export class InheritedFlows {
         if (entry === NOT_FOUND) return NOT_FOUND;
         restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);
         this.#complete(entry, false, nowMs, nowMs);
-        offload.consider(entry, nowMs);
+        if (flow.isHalfOpen) nat.queues.move(entry, HALF_OPEN, nowMs);
+        else offload.consider(entry, nowMs);
         return entry;
       },
       slot,
