@@ -16,11 +16,12 @@ import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { readMap } from "./bpf-batch.js";
-import { clientEnd, FlowKeys, HELD, otherEnd, writeTranslation } from "./flow-entries.js";
+import { clientEnd, FlowKeys, HELD, OF_WIRE, otherEnd, writeTranslation } from "./flow-entries.js";
 import { copyOf, readAddress, sharedWords } from "./host-programs.js";
+import { flowCopier } from "./kept-flow.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 
-const { flow: FLOW, pending_flow: PENDING, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
+const { flow: FLOW, flow_key: KEY, pending_flow: PENDING, endpoint_key: ENDPOINT, served: SERVED } = HOST_BPF.structs;
 const { WITH_AGENT, OUTBOUND, UNLOGGED } = HOST_BPF.enums.stage;
 /** Value of `pending_flow.closed` after both sides have closed the connection. */
 const BOTH_CLOSED = 3;
@@ -127,26 +128,30 @@ export class CarriedFlows implements KernelSources {
     return true;
   }
 
-  isHeld(flow: CarriedFlow): boolean {
-    const holds = (key: DataView): boolean =>
-      this.#flows.get(key, this.#flow) && this.#flow.getUint32(FLOW.record, true) === HELD;
-    return holds(this.#keys.fromWire(flow)) && holds(this.#keys.fromCarried(flow, flow.source));
-  }
-
   release(flow: CarriedFlow): void {
     this.#flush();
     this.#flows.delete(this.#keys.fromWire(flow));
     this.#flows.delete(this.#keys.fromCarried(flow, flow.source));
   }
 
+  heldByFormer(): readonly OffloadedFlow[] {
+    const keep = flowCopier();
+    const ofClients = this.#formerEntries().filter(([key]) => (key.getUint32(KEY.protocol, true) & OF_WIRE) !== 0);
+    return ofClients.map(([key, value]) => keep(key, value, 0).read());
+  }
+
   releaseFormer(): void {
-    const former: DataView[] = [];
+    for (const [key] of this.#formerEntries()) this.#flows.delete(key);
+  }
+
+  #formerEntries(): readonly (readonly [key: DataView, value: DataView])[] {
+    const former: [DataView, DataView][] = [];
     this.#flush();
     readMap(this.#flows.fd, HOST_BPF.maps.flows, (key, value) => {
       if (value.getUint32(FLOW.record, true) === HELD && value.getUint32(FLOW.version, true) !== this.#version)
-        former.push(copyOf(key));
+        former.push([copyOf(key), copyOf(value)]);
     });
-    for (const key of former) this.#flows.delete(key);
+    return former;
   }
 
   expectAnswers(ends: CarriedEnds): boolean {

@@ -66,9 +66,9 @@ export interface KernelSources {
   isOutdated(flow: CarriedFlow): boolean;
   /** Reserves the source of a flow of the pipeline, until `release` or `KernelFlows.add`. False: the map is full. */
   hold(flow: CarriedFlow): boolean;
-  /** True if both keys that `hold` writes are still there. A previous agent process may have written them. */
-  isHeld(flow: CarriedFlow): boolean;
   release(flow: CarriedFlow): void;
+  /** Returns the flows whose sources a previous agent process has reserved. It reads the whole map. */
+  heldByFormer(): readonly OffloadedFlow[];
   /** Releases the sources that a previous agent process reserved and this process has not. */
   releaseFormer(): void;
   /** Lets the backend's replies reach the agent without `hold`. False: a flow of the server itself uses these ports. */

@@ -42,8 +42,12 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     ]);
   });
 
-  it("completes the handshakes that a crashed agent had seen answered, and lets the abandoned ones time out", () => {
+  it.each([
+    ["kernel", 2], // not the one without an answer
+    ["pipeline", 3],
+  ])("completes a handshake that a crashed agent's %s had begun, and lets the others time out", (beginner, kept) => {
     const former = new Carrier();
+    if (beginner === "pipeline") former.bench.agent.watch([ALL_FLOWS]);
     const clients = [CLIENT, "198.51.100.7:40001", "198.51.100.7:40002"] as const;
     const sources = clients.map((client) => sourceOf(former.fromClient(tcp(client, `${VIP}:80`, "S"))));
     for (const source of sources.slice(0, 2)) former.toClient(tcp(SERVICE, source, "SA", { acknowledgement: 1 }));
@@ -52,9 +56,10 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     for (let ticks = 0; ticks < 8; ticks++) next.elapse(250);
     const states = () =>
       next.bench.agent.findFlows({ state: "open" }, 9, next.bench.nowMs).flows.map(({ state }) => state);
-    expect(states(), "the third one was not answered").toEqual(["half-open", "half-open"]);
+    expect(states()).toEqual(Array(kept).fill("half-open"));
     const acknowledgement = tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 1 });
     expect(sourceOf(next.fromClient(acknowledgement))).toBe(sources[0]);
+    expect(next.toClient(dataTo(sources[0]!))).toBe(`${VIP}:80 > ${CLIENT}`);
     for (let ticks = 0; ticks < 12; ticks++) next.elapse(10_000);
     expect(states()).toEqual(["established"]);
     expect(next.toClient(dataTo(sources[0]!))).toBe(`${VIP}:80 > ${CLIENT}`);

@@ -25,7 +25,7 @@ import {
   NO_CARRIER_PLAN,
   portOfSource,
 } from "../../../lib/dataplane/carried-flows.js";
-import type { FlowSource } from "../../../lib/dataplane/offloaded-flow.js";
+import type { FlowSource, OffloadedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { NatFlow } from "../flows/nat-flow.js";
@@ -172,16 +172,8 @@ export class SourcePorts {
   }
 
   #takeInKernel(flow: NatFlow, isKnown = false): boolean {
-    return this.#kernel?.take(this.#carried(flow), isKnown) ?? true;
-  }
-
-  /** True if the former process still held the source of this flow when it crashed (S1). */
-  wasHeld(flow: NatFlow): boolean {
-    return this.#kernel?.isHeld(this.#carried(flow)) === true;
-  }
-
-  #carried(flow: NatFlow): CarriedFlow {
-    return { ...flow.words(this.#tables), source: this.#sourceAt(flow.slot, flow.remoteInside, flow.remotePortInside) };
+    const source = this.#sourceAt(flow.slot, flow.remoteInside, flow.remotePortInside);
+    return this.#kernel?.take({ ...flow.words(this.#tables), source }, isKnown) ?? true;
   }
 
   /** Prepares the kernel for the answers to a packet of a health check. Returns false if it must not be sent. */
@@ -276,6 +268,11 @@ export class SourcePorts {
     if (!this.#isCarried(entry) || 2 * this.#datagramFlows[slot]! <= this.capacityOf(slot)) return false;
     const datagrams = nat.history.packets(entry, REMOTE) + nat.history.packets(entry, BACKEND);
     return isEvictable(nat, entry) && datagrams <= SHORT_DATAGRAMS;
+  }
+
+  /** See `KernelSources.heldByFormer`. */
+  heldByFormer(): readonly OffloadedFlow[] {
+    return this.#kernel?.heldByFormer() ?? [];
   }
 
   tick(nowMs: number): void {

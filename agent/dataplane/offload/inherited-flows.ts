@@ -55,6 +55,7 @@ export class InheritedFlows {
   #withoutPort: number[] = [];
   /** Deadline in ms for this host's ranges to appear in the tables. Flows that still lack their port then end. */
   #portsDueMs = Infinity;
+  #lacksHeld = true;
 
   constructor(parts: InheritedParts, life: FlowLife) {
     this.#life = life;
@@ -69,6 +70,7 @@ export class InheritedFlows {
 
   /** Call this after each change of the tables, before the next packet. */
   tablesChanged(nowMs: number): void {
+    if (this.#lacksHeld && this.#parts.offload.tookOver && this.#parts.tables.carriers.size > 0) this.#adoptHeld(nowMs);
     if (this.#flows.length + this.#sessions.length + this.#copied.length + this.#withoutPort.length === 0) return;
     const { tables, offload, copy } = this.#parts;
     const isManagersView = tables.index() > 0; // else the rules come from the disk
@@ -247,23 +249,38 @@ export class InheritedFlows {
     return member ?? own.find((slot) => !served.includes(slot)) ?? served[0]!; // it is not empty
   }
 
+  /** Creates entries for the carried connections of the former pipeline. They are half-open unless the copy has them. */
+  #adoptHeld(nowMs: number): void {
+    const { nat, sources, offload } = this.#parts;
+    this.#lacksHeld = false;
+    for (const flow of sources.heldByFormer().filter(({ protocol }) => protocol === PROTOCOL_TCP)) {
+      const entry = this.#withFlow(flow, () => this.#create(INBOUND, nowMs));
+      if (entry === NOT_FOUND) continue;
+      this.#complete(entry, false, nowMs, nowMs);
+      nat.queues.move(entry, HALF_OPEN, nowMs);
+      offload.holdSource(entry);
+    }
+  }
+
   /** Creates the entry of a flow in the copy. False: try again when the tables have its DIP. */
   #adoptCopied(index: number, nowMs: number): boolean {
-    const { addresses, copy, offload, sources } = this.#parts;
+    const { addresses, copy, offload, nat } = this.#parts;
     const wasInKernel = offload.tookOver && copy.wasInKernel(index);
     if (wasInKernel && !copy.isCarried(index)) return true; // adopted from the kernel, or ended
     const flow = this.#flow;
     const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return wasInKernel;
     const isPlain = flow.vip === flow.dip;
-    const entry = wasInKernel && !sources.wasHeld(flow) ? NOT_FOUND : this.#create(direction, nowMs);
+    const known = nat.findOutside(flow.remote, flow.vip, flow.remotePort, flow.vipPort, flow.protocol, flow.slot);
+    const isHeld = known !== NOT_FOUND && nat.state(known) === HALF_OPEN && copy.isCarried(index); // see `#adoptHeld`
+    const entry = isHeld ? known : wasInKernel ? NOT_FOUND : this.#create(direction, nowMs);
     addresses.release(flow.remote);
     addresses.release(flow.vip);
     if (entry === NOT_FOUND) return true; // already adopted from the kernel, ended, or no room
     copy.adopt(index, entry);
     this.#complete(entry, isPlain, nowMs, nowMs);
     offload.holdSource(entry);
-    if (copy.isUnanswered(index)) this.#parts.nat.linger(entry, nowMs); // it may be part of a flood
+    if (copy.isUnanswered(index)) nat.linger(entry, nowMs); // it may be part of a flood
     return true;
   }
 
