@@ -24,12 +24,8 @@ export function lastRunOf({ lastRun, reason }: Member): string {
   return runText({ command: lastRun.command ?? "", reason: lastRun.reason ?? "", durationMs: lastRun.durationMs ?? 0 });
 }
 
-export function commandsText({
-  promote,
-  demote,
-  timeoutSeconds,
-  coldStandby,
-}: ananta.v1.MemberCommands.$Properties): string {
+export function commandsText(commands: ananta.v1.MemberCommands.$Properties): string {
+  const { promote, demote, timeoutSeconds, coldStandby } = commands;
   const parts = [promote && `promote ${promote}`, demote && `demote ${demote}`, `${timeoutSeconds ?? 0} s each`];
   return [...parts, coldStandby && "cold standby"].filter(Boolean).join(", ");
 }

@@ -1,7 +1,6 @@
 /** Facts about the members of a pool, from which `serving-members.ts` decides which get new flows. */
 import type { DipId, PoolId } from "../core/brands.js";
 import type { ValuesOf } from "../core/field-values.js";
-import { LEASE_MS } from "../core/lease-time.js";
 import * as field from "./item-fields.js";
 
 /**
@@ -90,19 +89,12 @@ export interface CommandRunFacts {
 export const REPORTED_RUNS_MAX = 1_024;
 
 /** Returns a text such as "command start-db succeeded in 0.4 s". */
-export const runText = ({
-  command,
-  reason,
-  durationMs,
-}: Pick<CommandRunFacts, "command" | "reason" | "durationMs">): string =>
-  reason || `command ${command} succeeded in ${(durationMs / 1_000).toFixed(1)} s`;
+export const runText = (run: Pick<CommandRunFacts, "command" | "reason" | "durationMs">): string =>
+  run.reason || `command ${run.command} succeeded in ${(run.durationMs / 1_000).toFixed(1)} s`;
 
 /** True if `a` replaces `b`. Both sides of a network partition may begin the same epoch; the lower id then wins. */
 export const isLaterTerm = (a: ActiveTerm, b: ActiveTerm): boolean =>
   a.epoch > b.epoch || (a.epoch === b.epoch && a.dipId < b.dipId);
 
-/**
- * Time in ms after which every lease of this length has ended. The margin covers clock rates that differ by a tenth.
- */
+/** Time in ms after which every lease of this length has ended. The margin covers clock rates 10 % apart. */
 export const fenceMsOf = (leaseMs: number): number => leaseMs * 1.1;
-export const FENCE_MS = fenceMsOf(LEASE_MS);

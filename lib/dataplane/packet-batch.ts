@@ -127,6 +127,14 @@ export class PacketBatch {
     for (; at < length; at++) target.setUint8(offset + at, source.getUint8(fromOffset + at));
   }
 
+  /** Gives a packet an earlier index, to close the gaps of removed ones. Its bytes stay where they are. */
+  move(from: number, to: number): void {
+    if (from === to) return;
+    this.offsets[to] = this.offsets[from]!; // from < count, also below
+    this.lengths[to] = this.lengths[from]!;
+    this.links[to] = this.links[from]!;
+  }
+
   /** Returns packet i as a view of the arena, valid until `clear`. It allocates, so it is not for the packet path. */
   packet(index: number): Uint8Array {
     const offset = this.offsets[index] ?? 0;

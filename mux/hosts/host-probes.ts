@@ -217,7 +217,7 @@ export class HostProbes {
 
   /** Handles answers in the batch, and removes them from it. */
   take(batch: PacketBatch, nowMs: number): void {
-    const { view, offsets, lengths, links, count } = batch;
+    const { view, offsets, lengths, count } = batch;
     let kept = 0;
     for (let index = 0; index < count; index++) {
       const offset = offsets[index]!; // index < count, as below
@@ -228,12 +228,7 @@ export class HostProbes {
         this.#heard(message, hostProbeFormat(length), latenessOf(view, at), nowMs);
         continue;
       }
-      if (kept !== index) {
-        offsets[kept] = offset;
-        lengths[kept] = length;
-        links[kept] = links[index]!;
-      }
-      kept++;
+      batch.move(index, kept++);
     }
     batch.count = kept;
     this.#updatePlan();

@@ -114,7 +114,7 @@ export class PathTest {
 
   /** Removes the path test packets of this and other MUXes from the batch, and handles them. */
   take(batch: PacketBatch): void {
-    const { view, offsets, lengths, links, count } = batch;
+    const { view, offsets, lengths, count } = batch;
     let kept = 0;
     for (let index = 0; index < count; index++) {
       const offset = offsets[index]!; // index < count
@@ -124,12 +124,7 @@ export class PathTest {
         this.#received(message);
         continue;
       }
-      if (kept !== index) {
-        offsets[kept] = offset;
-        lengths[kept] = length;
-        links[kept] = links[index]!;
-      }
-      kept++;
+      batch.move(index, kept++);
     }
     batch.count = kept;
   }

@@ -1,7 +1,8 @@
 /** A restore does not give a pool back to the member that was active at the time of the backup. */
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
-import { FENCE_MS } from "../../lib/dataplane/member-facts.js";
+import { LEASE_MS } from "../../lib/core/lease-time.js";
+import { fenceMsOf } from "../../lib/dataplane/member-facts.js";
 import { EPOCH_SETTLES_MS } from "../../manager/state/cluster-epoch.js";
 import { provokeAll } from "../manager/messages/document.js";
 import { DatabaseSite, DIPS, PORT_CHECK, PRIMARY_ONLY, Session } from "./database-site.js";
@@ -302,7 +303,7 @@ it("a fenced pool replaces a declared member whose host is still missing after t
   dbs.site.killHost(2);
   await restore(dbs.site, backup, { count: 1 });
   await expectAfter(EPOCH_SETTLES_MS - 1_000, "nothing");
-  await expectAfter(1_000 + FENCE_MS + 1_500, "db1");
+  await expectAfter(1_000 + fenceMsOf(LEASE_MS) + 1_500, "db1");
 });
 
 it("a fenced pool serves after two minutes without a host, which then cannot take the role back", async () => {
