@@ -73,6 +73,8 @@ export class EffectivePools {
   readonly #hostOf: (dipId: number) => number;
   /** Each pool as the Managers sent it (`sent`), and as the effective pool in this MUX's tables (`stored`). */
   readonly #pools = new Map<number, { readonly sent: MuxPoolItem; readonly stored: MuxPoolItem }>();
+  /** The last term of each pool that this MUX has stored without Managers. */
+  readonly #termsAlone = new Map<number, ActiveMember | undefined>();
 
   constructor(hostOf: (dipId: number) => number) {
     this.#hostOf = hostOf;
@@ -88,12 +90,13 @@ export class EffectivePools {
     const stored = this.#effective(sent);
     this.#cutOff = null;
     this.#pools.set(sent.poolId, { sent, stored });
+    if (!this.health.hasManagers) this.#termsAlone.set(sent.poolId, stored.active);
     return stored;
   }
 
   remove(poolId: number): void {
     this.#cutOff = null;
-    this.#pools.delete(poolId);
+    for (const byPool of [this.#pools, this.#termsAlone]) byPool.delete(poolId);
   }
 
   /** Cached: returns the same object until a pool or the host health changes. */
@@ -208,12 +211,8 @@ export class EffectivePools {
   }
 
   /** True if the member of a term that the Managers still call waiting has begun to serve while they were gone. */
-  #servesAlready(pool: MuxPoolItem, active: ActiveMember): boolean {
-    const { waiting, ...term } = active;
-    const before = this.#pools.get(pool.poolId);
-    // A MUX that knew the term as waiting has stored it as begun only without Managers.
-    if (waiting !== true || !isEqual(before?.sent.active, active) || !isEqual(before?.stored.active, term))
-      return false;
+  #servesAlready(pool: MuxPoolItem, { waiting, ...term }: ActiveMember): boolean {
+    if (waiting !== true || !isEqual(this.#termsAlone.get(pool.poolId), term)) return false;
     const reports = pool.members.map((member) => memberIdOf(member) === term.dipId && this.#reportOn(pool, member));
     return reports.some((report) => report && report.verdict === "passing" && !isLaterTerm(term, report.term ?? term));
   }

@@ -32,6 +32,14 @@ it.each([
   expect(pools.put(sent).active).toEqual({ ...TERM, waiting });
 });
 
+it("does not wait if the MUX has lost the Managers before they sent it", () => {
+  const pools = new EffectivePools((dipId) => dipId);
+  pools.health = healthOf(false, "passing");
+  pools.put(poolWith({ epoch: 1, dipId: FORMER }));
+  pools.health = healthOf(true, "passing");
+  expect(pools.put(poolWith({ ...TERM, waiting: true })).active).toEqual(TERM);
+});
+
 it("waits although its host has reported it before the Managers have sent it", () => {
   const pools = new EffectivePools((dipId) => dipId);
   pools.health = healthOf(true, "passing");
