@@ -65,6 +65,18 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     expect(next.toClient(dataTo(sources[0]!))).toBe(`${VIP}:80 > ${CLIENT}`);
   });
 
+  it("withholds the reset of a handshake from before a crash, if the client has chosen another carrier's answer", () => {
+    const former = new Carrier();
+    const source = sourceOf(former.fromClient(tcp(CLIENT, `${VIP}:80`, "S")));
+    former.toClient(tcp(SERVICE, source, "SA", { acknowledgement: 1 }));
+    former.elapse(20);
+    const next = new Carrier({ former });
+    next.bench.agent.restarted();
+    for (let ticks = 0; ticks < 8; ticks++) next.elapse(250);
+    next.fromClient(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 77_000_000 }));
+    expect(next.toClient(tcp(SERVICE, source, "R", { sequence: 77_000_000 }))).toBeNull();
+  });
+
   const repeatUnanswered = (carrier: Carrier): void => {
     const request = tcp(CLIENT, `${VIP}:80`, "PA", { sequence: 1, acknowledgement: 1, payload: new Uint8Array(9) });
     for (let copies = 0; copies < 3; copies++) carrier.fromClient(request);

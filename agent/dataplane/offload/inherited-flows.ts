@@ -133,7 +133,7 @@ export class InheritedFlows {
             this.#life.end(former, endOf(nat, former), nowMs);
         const entry = this.#create(INBOUND, nowMs);
         if (entry === NOT_FOUND) return NOT_FOUND;
-        restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);
+        if (!flow.isHalfOpen) restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);
         this.#complete(entry, false, nowMs, nowMs);
         if (flow.isHalfOpen) nat.queues.move(entry, HALF_OPEN, nowMs);
         else offload.consider(entry, nowMs);
@@ -249,7 +249,7 @@ export class InheritedFlows {
     return member ?? own.find((slot) => !served.includes(slot)) ?? served[0]!; // it is not empty
   }
 
-  /** Creates entries for the carried connections of the former pipeline. They are half-open unless the copy has them. */
+  /** Creates entries for the former pipeline's carried connections. They are half-open unless the copy has them. */
   #adoptHeld(nowMs: number): void {
     const { nat, sources, offload } = this.#parts;
     this.#lacksHeld = false;
@@ -271,7 +271,8 @@ export class InheritedFlows {
     const direction = copy.read(index, flow);
     if (direction === NOT_FOUND) return wasInKernel;
     const isPlain = flow.vip === flow.dip;
-    const known = nat.findOutside(flow.remote, flow.vip, flow.remotePort, flow.vipPort, flow.protocol, flow.slot);
+    const { remote, vip, remotePort, vipPort, protocol, slot } = flow;
+    const known = nat.findAtLocator(remote, vip, remotePort, vipPort, protocol, slot, this.#parts.tables.locators);
     const isHeld = known !== NOT_FOUND && nat.state(known) === HALF_OPEN && copy.isCarried(index); // see `#adoptHeld`
     const entry = isHeld ? known : wasInKernel ? NOT_FOUND : this.#create(direction, nowMs);
     addresses.release(flow.remote);
