@@ -58,9 +58,7 @@ export interface SurveyOptions {
   readonly digest?: boolean;
   /** True includes the hosts' traffic counters. Default false. */
   readonly traffic?: boolean;
-  /**
-   * Time limit in ms for each replica. Default: that of the client, but at most 2,000 more after the first answer.
-   */
+  /** Time limit in ms for each replica. Default: that of the client, but at most 2,000 more after the first answer. */
   readonly deadlineMs?: number;
 }
 

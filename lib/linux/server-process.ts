@@ -1,6 +1,4 @@
-/**
- * Common tasks of MUX and Host Agent on a server's interfaces: examine the server, and claim it.
- */
+/** Common tasks of MUX and Host Agent on a server's interfaces: examine the server, and claim it. */
 import { AnantaError } from "../core/errors.js";
 import type { Log } from "../runtime/env.js";
 import { type IdleMemoryOptions, releaseMemoryWhenIdle } from "../runtime/node/idle-memory.js";
