@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, it } from "vitest";
 import { VIP } from "../agent/dataplane/agent-kit.js";
 import { tcp } from "../packet/packet-kit.js";
-import { ALL_FLOWS, CARRIED_BACKENDS, Carrier, CARRIER, closeCarriers } from "./carrier-bench.js";
+import { ALL_FLOWS, CARRIED_BACKENDS, Carrier, CARRIER, closeCarriers, poolOf } from "./carrier-bench.js";
 import { icmpError } from "./icmp-error.js";
 import { sourcePortOf } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
@@ -59,18 +59,20 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     expect(states()).toEqual(Array(kept).fill("half-open"));
     const acknowledgement = tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 1 });
     expect(sourceOf(next.fromClient(acknowledgement))).toBe(sources[0]);
-    expect(next.toClient(dataTo(sources[0]!))).toBe(`${VIP}:80 > ${CLIENT}`);
+    // The keys of the pipeline's flows have no sequence numbers, so only an answer shows that the ACK was right.
+    if (beginner === "pipeline") next.toClient(dataTo(sources[0]!));
     for (let ticks = 0; ticks < 12; ticks++) next.elapse(10_000);
     expect(states()).toEqual(["established"]);
     expect(next.toClient(dataTo(sources[0]!))).toBe(`${VIP}:80 > ${CLIENT}`);
   });
 
   it("withholds the reset of a handshake from before a crash, if the client has chosen another carrier's answer", () => {
-    const former = new Carrier();
+    const services = poolOf([1], CARRIER);
+    const former = new Carrier({ services });
     const source = sourceOf(former.fromClient(tcp(CLIENT, `${VIP}:80`, "S")));
     former.toClient(tcp(SERVICE, source, "SA", { acknowledgement: 1 }));
     former.elapse(20);
-    const next = new Carrier({ former });
+    const next = new Carrier({ former, services });
     next.bench.agent.restarted();
     for (let ticks = 0; ticks < 8; ticks++) next.elapse(250);
     next.fromClient(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 77_000_000 }));

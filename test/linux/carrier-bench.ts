@@ -21,7 +21,7 @@ import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HOST_BPF, LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { FIRST_RECORDS } from "../../lib/dataplane/offloaded-flow.js";
 import { structOf } from "../../lib/dataplane/struct-layout.js";
-import { AgentBench, dipItem, endpointItem, MUX, muxItem, upsert } from "../agent/dataplane/agent-kit.js";
+import { AgentBench, dipItem, endpointItem, MUX, muxItem, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read } from "../packet/packet-kit.js";
 import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
 import { LOOPBACK, runTc } from "./run-program.js";
@@ -44,6 +44,18 @@ const HOP = { kind: "by-frame", interface: LOOPBACK, to: [2 << 24, 0, 0, 0], mtu
 let nowMs = 0;
 const clock = virtualKernelClock(() => nowMs);
 const objects: SimulatedObject[] = [];
+
+/** A pool with redispatch of these DIPs, and of one on another host. */
+export function poolOf(dipIds: readonly number[], locator: string): readonly HostItem[] {
+  const members = [...dipIds, 99].map((dipId) => ({ dipId, weight: 1 }));
+  return [
+    ...dipIds.map((dipId) => endpointItem(80, 8_080, dipId)),
+    ...members.map(({ dipId }) => ({ kind: "owner", poolId: 1, dipId, locator: dipId === 99 ? "10.0.9.9" : locator })),
+    { kind: "rule", poolId: 1, vipId: 1, vip: VIP, port: 80, dispatch: { redispatch: true } },
+    { kind: "table", poolId: 1, revision: 1, maxMembers: 10, members },
+    { kind: "site", hashKey: new Uint8Array(8) },
+  ] as readonly HostItem[];
+}
 
 interface CarrierOptions {
   /** The agent whose maps and file it takes over, three seconds after that one's crash. */

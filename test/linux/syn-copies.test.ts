@@ -1,12 +1,11 @@
 /** Copies of one SYN reach two backends of a locator. The client keeps the one whose answer it has accepted. */
 import { afterEach, describe, expect, it, onTestFinished } from "vitest";
 import type { DipId } from "../../lib/core/brands.js";
-import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
-import { AgentBench, dipItem, endpointItem, MUX, VIP } from "../agent/dataplane/agent-kit.js";
+import { AgentBench, dipItem, MUX, VIP } from "../agent/dataplane/agent-kit.js";
 import { batchOf, encapsulate, packetsOf, read, tcp } from "../packet/packet-kit.js";
-import { ALL_FLOWS, Carrier, CARRIER, closeCarriers } from "./carrier-bench.js";
+import { ALL_FLOWS, Carrier, CARRIER, closeCarriers, poolOf } from "./carrier-bench.js";
 import { BACKEND_ITEMS, HostKernel, KernelHost } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
 import { RETURNABLE_TTL, withOuterTtl } from "./outer-ttl.js";
@@ -21,18 +20,6 @@ interface Host {
   fromMux(tunnelled: Uint8Array): Uint8Array | null | undefined;
   fromBackend(dipId: number, packet: Uint8Array): Uint8Array | null | undefined;
   elapse(ms: number): unknown;
-}
-
-/** A pool with redispatch of these DIPs, and of one on another host. */
-function poolOf(dipIds: readonly number[], locator: string): readonly HostItem[] {
-  const members = [...dipIds, 99].map((dipId) => ({ dipId, weight: 1 }));
-  return [
-    ...dipIds.map((dipId) => endpointItem(80, 8_080, dipId)),
-    ...members.map(({ dipId }) => ({ kind: "owner", poolId: 1, dipId, locator: dipId === 99 ? "10.0.9.9" : locator })),
-    { kind: "rule", poolId: 1, vipId: 1, vip: VIP, port: 80, dispatch: { redispatch: true } },
-    { kind: "table", poolId: 1, revision: 1, maxMembers: 10, members },
-    { kind: "site", hashKey: new Uint8Array(8) },
-  ] as readonly HostItem[];
 }
 
 /** Without the kernel, a copy goes to the backend that has answered. `isNew`: the agent has just restarted. */

@@ -198,6 +198,13 @@ export function restoreEstablished(nat: NatState, entry: number, ofRemote: numbe
   learnNumbers(nat, entry, false, ofRemote, ofBackend);
 }
 
+/** Makes a restored entry wait for the ACK of its backend's SYN-ACK, which ends at `ofBackend`. */
+export function restoreHandshake(nat: NatState, entry: number, ofBackend: number, nowMs: number): void {
+  nat.history.sentSynAck(entry, ofBackend - 1);
+  nat.history.countFromKernel(entry, BACKEND, 1, 0, nowMs, false);
+  nat.queues.move(entry, HALF_OPEN, nowMs);
+}
+
 /** Both sides have sent their FINs, so only acknowledgements follow. */
 export const hasBothFins = (nat: NatState, entry: number): boolean =>
   (nat.tcpFlags[entry]! & (FIN_INSIDE | FIN_OUTSIDE)) === (FIN_INSIDE | FIN_OUTSIDE);

@@ -27,7 +27,7 @@ import type { KernelSnat } from "./kernel-snat.js";
 import { isOver } from "../snat/reuse-terms.js";
 import type { SnatPorts } from "../snat/snat-ports.js";
 import type { OutboundVip } from "../tables/outbound-vips.js";
-import { hasFin, restoreEstablished } from "../flows/tcp-track.js";
+import { hasFin, restoreEstablished, restoreHandshake } from "../flows/tcp-track.js";
 
 /** Time in ms after the Managers' first view in which declared ranges may still appear in the tables. */
 const PORTS_DUE_MS = 10_000;
@@ -133,9 +133,9 @@ export class InheritedFlows {
             this.#life.end(former, endOf(nat, former), nowMs);
         const entry = this.#create(INBOUND, nowMs);
         if (entry === NOT_FOUND) return NOT_FOUND;
-        if (!flow.isHalfOpen) restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);
+        restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);
         this.#complete(entry, false, nowMs, nowMs);
-        if (flow.isHalfOpen) nat.queues.move(entry, HALF_OPEN, nowMs);
+        if (flow.isHalfOpen) restoreHandshake(nat, entry, flow.nextOfBackend, nowMs);
         else offload.consider(entry, nowMs);
         return entry;
       },
