@@ -53,45 +53,37 @@ export function answerReset({ batch, inner }: HostPacket, link: number, out: Out
   out.append(reset, link);
 }
 
-function answerPortUnreachable({ batch, inner }: HostPacket, link: number, out: PacketBatch): void {
-  const { offset, headerBytes, totalBytes } = inner;
-  if (inner.family === 6) {
-    const at = out.reserve(icmpv6ErrorBytes(totalBytes), link);
-    if (at < 0) return;
-    const ends = { source: destinationWords(inner), destination: sourceWords(inner) };
-    const fields = { ...ends, type: ICMPV6_UNREACHABLE, code: ICMPV6_UNREACHABLE_PORT, parameter: 0 };
-    writeIcmpv6Error(out.arena, at, fields, batch.arena, offset, totalBytes);
-    return;
-  }
-  const at = out.reserve(unreachableBytes(headerBytes, totalBytes), link);
-  if (at < 0) return;
-  const fields = { source: inner.destination, destination: inner.source, code: UNREACHABLE_PORT, nextHopMtu: 0 };
-  writeUnreachable(out.arena, at, fields, batch.arena, offset, headerBytes, totalBytes);
+function answerPortUnreachable(packet: HostPacket, link: number, out: PacketBatch): void {
+  if (packet.inner.family === 6) answerIcmpv6(packet, ICMPV6_UNREACHABLE, ICMPV6_UNREACHABLE_PORT, 0, link, out);
+  else answerIcmpv4(packet, UNREACHABLE_PORT, 0, link, out);
 }
 
 /**
  * Tells the sender of the packet the longest length that fits (RFC 1191, RFC 8201). There is no answer to an ICMP
  * error, to a later fragment, to an IPv4 packet that may be fragmented, and to an IPv6 packet of up to 1,280 bytes.
  */
-export function answerTooBig({ batch, inner }: HostPacket, mtu: number, link: number, out: PacketBatch): void {
-  const { family, totalBytes, offset, headerBytes, fragment } = inner;
-  if ((isIcmp(inner) && isIcmpError(inner)) || isLaterFragment(fragment)) return;
-  if (family === 6) {
-    if (totalBytes <= IPV6_MTU_MIN_BYTES) return;
-    const at = out.reserve(icmpv6ErrorBytes(totalBytes), link);
-    if (at < 0) return;
-    const ends = { source: destinationWords(inner), destination: sourceWords(inner) };
-    const parameter = Math.max(mtu, IPV6_MTU_MIN_BYTES);
-    const fields = { ...ends, type: ICMPV6_PACKET_TOO_BIG, code: 0, parameter };
-    writeIcmpv6Error(out.arena, at, fields, batch.arena, offset, totalBytes);
-    return;
-  }
-  if ((fragment & FLAG_DONT_FRAGMENT) === 0) return;
+export function answerTooBig(packet: HostPacket, mtu: number, link: number, out: PacketBatch): void {
+  const { inner } = packet;
+  if ((isIcmp(inner) && isIcmpError(inner)) || isLaterFragment(inner.fragment)) return;
+  if (inner.family === 6 && inner.totalBytes > IPV6_MTU_MIN_BYTES)
+    answerIcmpv6(packet, ICMPV6_PACKET_TOO_BIG, 0, Math.max(mtu, IPV6_MTU_MIN_BYTES), link, out);
+  if (inner.family !== 6 && (inner.fragment & FLAG_DONT_FRAGMENT) !== 0)
+    answerIcmpv4(packet, UNREACHABLE_FRAGMENTATION_NEEDED, mtu, link, out);
+}
+
+function answerIcmpv6(to: HostPacket, type: number, code: number, parameter: number, link: number, out: PacketBatch) {
+  const { batch, inner } = to;
+  const at = out.reserve(icmpv6ErrorBytes(inner.totalBytes), link);
+  const fields = { source: destinationWords(inner), destination: sourceWords(inner), type, code, parameter };
+  if (at >= 0) writeIcmpv6Error(out.arena, at, fields, batch.arena, inner.offset, inner.totalBytes);
+}
+
+/** Sends a "destination unreachable" with this code. */
+function answerIcmpv4(to: HostPacket, code: number, nextHopMtu: number, link: number, out: PacketBatch): void {
+  const { source, destination, offset, headerBytes, totalBytes } = to.inner;
   const at = out.reserve(unreachableBytes(headerBytes, totalBytes), link);
-  if (at < 0) return;
-  const code = UNREACHABLE_FRAGMENTATION_NEEDED;
-  const fields = { source: inner.destination, destination: inner.source, code, nextHopMtu: mtu };
-  writeUnreachable(out.arena, at, fields, batch.arena, offset, headerBytes, totalBytes);
+  const fields = { source: destination, destination: source, code, nextHopMtu };
+  if (at >= 0) writeUnreachable(out.arena, at, fields, to.batch.arena, offset, headerBytes, totalBytes);
 }
 
 const sourceWords = ({ source0, source1, source2, source3 }: PacketHeader): Int32Array =>

@@ -83,39 +83,35 @@ export class IcmpErrors {
 
   /** Forwards a decapsulated error to its backend. */
   fromWire(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { addresses } = this.#parts;
-    const quoted = this.#quoted;
-    const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
+    const fault = this.#readQuoted(packet);
     if (fault !== NO_FAULT) return fault;
-    if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
     const verdict = this.#toBackend(packet, nowMs, out);
-    addresses.unresolve(quoted);
+    this.#parts.addresses.unresolve(this.#quoted);
     return verdict;
   }
 
   /** Forwards an error of a backend to the outside. `icmp_unmatched`: it is about no flow with a NAT entry. */
   fromBackend(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
-    const { addresses } = this.#parts;
-    const quoted = this.#quoted;
-    const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
+    const fault = this.#readQuoted(packet);
     if (fault !== NO_FAULT) return fault;
-    if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
     const verdict = this.#toWire(packet, nowMs, out);
-    addresses.unresolve(quoted);
+    this.#parts.addresses.unresolve(this.#quoted);
     return verdict;
   }
 
   /** Forwards a plain error from outside of the tenant's networks if it is about an untranslated packet. */
   fromRouter(packet: HostPacket, out: PacketBatch): Verdict {
-    const { addresses } = this.#parts;
-    const quoted = this.#quoted;
-    if (!isAboutDelivery(packet.inner)) return DROP.icmp_unmatched;
-    const fault = parseQuoted(packet.batch.view, packet.inner, quoted.inner);
+    const fault = isAboutDelivery(packet.inner) ? this.#readQuoted(packet) : DROP.icmp_unmatched;
     if (fault !== NO_FAULT) return fault;
-    if (!addresses.resolve(quoted)) return DROP.bad_ip_address;
     const hasLeft = this.#leftUntranslated(packet);
-    addresses.unresolve(quoted);
+    this.#parts.addresses.unresolve(this.#quoted);
     return hasLeft ? this.#sender.plain(packet, packet.dipId, out) : DROP.icmp_unmatched;
+  }
+
+  /** Fills `#quoted`. After `NO_FAULT`, the caller must unresolve its addresses. */
+  #readQuoted({ batch, inner }: HostPacket): Verdict {
+    const fault = parseQuoted(batch.view, inner, this.#quoted.inner);
+    return fault !== NO_FAULT || this.#parts.addresses.resolve(this.#quoted) ? fault : DROP.bad_ip_address;
   }
 
   /** True if the backend may have sent the quoted packet untranslated. With security groups that needs a NAT entry. */

@@ -93,13 +93,10 @@ export class Metrics {
   }
 
   #declare({ name, help, labels = [], read }: Metric): void {
-    const registers = [this.#registry];
+    const options = { name, help, labelNames: [...labels], registers: [this.#registry] };
     if (!name.endsWith("_total")) {
       new Gauge({
-        name,
-        help,
-        labelNames: [...labels],
-        registers,
+        ...options,
         collect() {
           this.reset();
           for (const sample of read()) this.set({ ...sample.labels }, sample.value);
@@ -108,10 +105,7 @@ export class Metrics {
       return;
     }
     new Counter({
-      name,
-      help,
-      labelNames: [...labels],
-      registers,
+      ...options,
       collect() {
         this.reset(); // the component keeps the count; the counter only shows it
         for (const sample of read()) this.inc({ ...sample.labels }, sample.value);
