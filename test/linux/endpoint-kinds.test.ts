@@ -29,6 +29,8 @@ const rule = (peer: string, action: "allow" | "deny", ports: readonly string[] =
   action,
   priority: action === "deny" ? 1 : 2,
 });
+/** Offset of a sequence number that is far outside a connection's window. */
+const STRAY = 900_000_000;
 
 describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${needsRoot})`, (family) => {
   const { dipId, locator } = BACKENDS[family];
@@ -250,6 +252,27 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       expect(kernel.translated).toBe(9);
     });
 
+    it("keep the ports of a connection through a stray reset", () => {
+      const [first, second] = pair(both);
+      first.open();
+      first.fromClient("R", STRAY, 0);
+      expect(second.open().slice(0, 2)).toEqual(TURNED);
+      expect(first.talk()).toEqual(["40000 > 8080", "80 > 40000"]);
+    });
+
+    it.each([
+      { reset: "a stray reset", number: STRAY, answer: "80 > 40000" },
+      { reset: "a reset after lost data", number: 6_000_000, answer: "none" },
+    ])("translate as $answer for a connection without an entry, after $reset", ({ number, answer }) => {
+      kernel.hasEmptyBuckets = true;
+      const steps = connection(alone, `${OTHER_VIP}:80`, `${DIP}:8080`);
+      expect([steps.fromClient("S", 0, 0), steps.fromBackend("SA", 0, 1)]).not.toContain("none");
+      expect(steps.fromClient("R", number, 0)).toBe("40000 > 8080");
+      kernel.nowMs += 60_000;
+      hosts[0].elapse(20);
+      expect(steps.fromBackend("A", 1, 1)).toBe(answer);
+    });
+
     it("answer each datagram from the VIP that it was sent to", () => {
       for (const ms of [0, 20, 300, 5_000]) {
         tick(ms);
@@ -297,6 +320,18 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       expect([3, 4].map(opens)).toEqual([true, false]);
       numbered(1).fromClient("R", 1, 0);
       expect([2, 5].map(opens)).toEqual([true, false]);
+    });
+
+    it("keep the seat of a pending connection through a stray reset", () => {
+      start(limitedTo(1));
+      stall();
+      const steps = numbered(0);
+      steps.fromClient("S", 0, 0);
+      expect([steps.fromClient("R", STRAY, 0), opens(1)], "before the SYN-ACK").toEqual(["2000 > 8080", false]);
+      steps.fromBackend("SA", 0, 1);
+      expect([steps.fromClient("R", STRAY, 0), opens(2)]).toEqual(["2000 > 8080", false]);
+      steps.fromClient("R", 1, 0);
+      expect(opens(3)).toBe(true);
     });
 
     it("leave a handshake to the agent once its reservation has ended", () => {

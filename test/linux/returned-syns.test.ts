@@ -100,6 +100,23 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
     expect(ports.filter((port) => !isReturned(refuse(port)))).toEqual([]);
   });
 
+  it("returns the SYN that a client repeats after it has reset the backend's older connection", () => {
+    const [client, backend] = [`${CLIENT}:2000`, `${kind === "server" ? locator : DIP}:8080`];
+    const older = 900_000_000;
+    const send = (flags: string, sequence: number) => deliver(inFamily(tcp(client, `${VIP}:80`, flags, { sequence })));
+    const answer = (flags: string, sequence: number, acknowledgement: number) =>
+      kernel.fromBackend(dipId, inFamily(tcp(backend, client, flags, { sequence, acknowledgement })));
+    send("S", older - 2);
+    answer("SA", 0, older - 1);
+    answer("FA", 1, older - 1);
+    send("FA", older - 1);
+    deliver(syn(2_000));
+    answer("A", 2, older); // from TIME-WAIT
+    send("R", older);
+    deliver(syn(2_000));
+    expect(isReturned(refuse(2_000))).toBe(true);
+  });
+
   it("returns only the first copy of a SYN, but also the next connection of its port", () => {
     const fates = [100, 100, 900].map((sequence) => {
       deliver(syn(2_000, { sequence }));

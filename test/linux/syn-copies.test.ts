@@ -93,6 +93,12 @@ class Connection {
     host.elapse(20);
   }
 
+  /** Sends a reset for an older connection with these ports. Returns true if it goes to a backend, which ignores it. */
+  resetOlder(): boolean {
+    const reset = tcp(CLIENT, `${VIP}:80`, "R", { sequence: 900_000_000 });
+    return this.#host.fromMux(encapsulate(reset, MUX, this.#host.locator))?.[9] === 6;
+  }
+
   #deliver(packet: Uint8Array, flags: string, acknowledgement: number): void {
     const { flow } = read(packet);
     const [source = "", destination = ""] = flow.split(" > ");
@@ -178,6 +184,22 @@ describe.skipIf(!isRoot).each([
     connection.send("S", 0, second);
     connection.send("A", 77_000_000);
     expect(connection.request(connection.answers[1]!)).toBe("A");
+  });
+
+  it("and the client acknowledges the first answer just within 10 s", () => {
+    const { connection, host, first, second } = answeredOnce();
+    connection.send("S", 0, second);
+    host.elapse(9_000);
+    expect(connection.request(first)).toBe("A");
+  });
+
+  it.each(["before", "after"])("or to the same one, and a stray reset arrives %s the handshake's end", (when) => {
+    const { connection, host, first } = answeredOnce();
+    if (when === "after") connection.send("A", first);
+    expect(connection.resetOlder()).toBe(true);
+    connection.send("S", 0, host.dipIds[0]);
+    expect(connection.request(first)).toBe("A");
+    expect(new Set(connection.answers)).toEqual(new Set([first]));
   });
 
   it("and the client has got only the last answer", () => {

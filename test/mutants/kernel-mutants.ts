@@ -96,6 +96,15 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     killers: ["test/linux/endpoint-kinds.test.ts"],
   },
   {
+    name: "kernel-believes-any-reset",
+    file: "agent/kernel/bpf/connections.h",
+    program: "host",
+    find: "if (is_distant_reset(meta, pending)) {",
+    replace: "if (false) {",
+    breaks: "a reset for an older connection does not end a pending flow",
+    killers: ["test/linux/endpoint-kinds.test.ts"],
+  },
+  {
     name: "kernel-gives-seat-beyond-limit",
     file: "agent/kernel/bpf/host-endpoints.h",
     program: "host",

@@ -236,6 +236,12 @@ static __always_inline bool continue_flow(struct __sk_buff *skb, struct packet_m
                                           const struct endpoint *endpoint, struct pending_flow *pending,
                                           const struct log_state *state) {
   bool lacks_seat = pending->seat == LACKS_SEAT;
+  if (is_distant_reset(meta, pending)) {
+    struct endpoint_stats *stats = pending->stage == UNLOGGED && !lacks_seat ? stats_of(endpoint) : 0;
+    if (stats) count_unlogged(skb, meta, stats, false);
+    pending->tcp_state.progress = IRREGULAR; // so that no summary continues past this packet
+    return !lacks_seat;
+  }
   if (pending->stage != LOGGED) {
     struct endpoint_stats *stats = stats_of(endpoint);
     if (!stats) return false;

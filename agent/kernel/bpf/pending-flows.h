@@ -6,9 +6,11 @@
 #include "host-endpoints.h"
 #include "host-log.h"
 
-#define PENDING_SEEN 1000     // minimum time for which a new flow stays pending, in units of 2^20 ns
-#define UDP_IDLE_SEEN 114500  // two minutes
-#define FIRST_BYTES_MAX 65535 // number of bytes that a backend may send before the handshake completes
+#define PENDING_SEEN 1000      // minimum time for which a new flow stays pending, in units of 2^20 ns
+#define UDP_IDLE_SEEN 114500   // two minutes
+#define FIRST_BYTES_MAX 65535  // number of bytes that a backend may send before the handshake completes
+#define RESET_BEHIND_MAX 65535 // bytes by which a client's reset may precede its last segment
+#define RESET_RANGE (1 << 24)  // the same, plus the bytes in flight by which it may follow a retransmission
 
 enum stage {
   WITH_AGENT, // the agent gets the flow's packets, without a rate limit
@@ -115,6 +117,14 @@ static __always_inline bool begins_log(struct pending_flow *pending, bool has_ro
 static __always_inline bool is_established(const struct packet_meta *meta, const struct pending_flow *pending) {
   return pending->number ||
          (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
+}
+
+// True for a client's reset that is far from its last segment, so that the backend will ignore it (RFC 5961). False if
+// other segments than a SYN-ACK have followed the SYN: the reset then ends an older connection with these ports.
+static __always_inline bool is_distant_reset(const struct packet_meta *meta, const struct pending_flow *pending) {
+  const __u32 *next = pending->tcp_state.next; // equal until a segment follows the SYN
+  bool ends_older = !pending->is_answered && next[1] != next[0];
+  return meta->tcp_flags & TCP_RST && !ends_older && meta->sequence - next[0] + RESET_BEHIND_MAX > RESET_RANGE;
 }
 
 // Tracks the sequence numbers of a flow that stays UNLOGGED, and gives it a `number` once it is established.
