@@ -30,19 +30,19 @@ export async function healthCheckWarning(
     .flatMap((port) => vipSpecIn(vip)?.rules.find((rule) => serves(rule, port)) ?? []);
   if (spec === null || exposure.probe === "none") return null;
   const { name } = pool.ref;
+  const toMysql = rules.filter((rule) => leadsToMysql(rule, spec.members));
+  const upgrade = featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and ";
+  const useMysql = `${upgrade}add --probe mysql://`;
+  const unchecked = `pool ${name} has no health check, so a service that stops goes unnoticed`;
   if (spec.probe === null && exposure.ports.some(isSeveral))
-    return `pool ${name} has no health check, so a service that stops goes unnoticed; name a port, as in --probe tcp://:21`;
+    return `${unchecked}; name a port, as in --probe tcp://:21`;
   if (rules.length === 0) return null;
-  if (spec.probe === null)
-    return `pool ${name} has no health check, so a service that stops goes unnoticed; add --probe tcp`;
+  if (spec.probe === null) return `${unchecked}; ${toMysql.length > 0 ? useMysql : "add --probe tcp"}`;
   const { protocol, port: checkedPort } = spec.probe;
   const first = vipSpecIn(vip)?.rules.find((rule) => rule.pool === name && !isSeveral(rule));
   const isHealthChecked = (rule: VipRule): boolean => rule.backendPort === (checkedPort || first?.backendPort);
-  if (protocol === "tcp" && rules.some((rule) => leadsToMysql(rule) && isHealthChecked(rule)))
-    return (
-      "MySQL and MariaDB block the address of a TCP check after 100 checks, and with it their own server's clients; " +
-      `${featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and "}add --probe mysql://`
-    );
+  if (protocol === "tcp" && toMysql.some(isHealthChecked))
+    return `after 100 TCP checks, MySQL and MariaDB block the clients on their own server; ${useMysql}`;
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with its own port serves all rules on that port, so one health check covers them.
   if (spec.members.every(({ port }) => port)) return null;

@@ -17,6 +17,8 @@ const carriedTimes = (rules: readonly VipRule[]) =>
 /** Timing with `--primary`: a single health check result is enough to detect a role change. */
 const PRIMARY_TIMES = { ...TIMES, healthyThreshold: 1, unhealthyThreshold: 1 };
 
+type Members = readonly { readonly port?: number }[];
+
 interface Wish {
   readonly probe: StatedHealthCheck | "none" | null;
   readonly primary: string | boolean;
@@ -27,6 +29,7 @@ interface Site {
   readonly pool: BackendPoolSpec | null;
   /** Rules of the Vip that lead to the pool. */
   readonly rules: readonly VipRule[];
+  readonly members?: Members;
   readonly featureLevel: number;
   /** True if the pool gets its first agentless members. */
   readonly getsCarriers?: boolean;
@@ -34,14 +37,15 @@ interface Site {
 
 export function exposedHealthCheck(
   { probe, primary }: Wish,
-  { pool, rules, featureLevel, getsCarriers = false }: Site,
+  { pool, rules, members, featureLevel, getsCarriers = false }: Site,
 ): Partial<HealthCheck> | null {
   if (probe === "none") return null;
   const stored = getsCarriers && pool?.probe ? forCarriers(pool.probe, rules) : (pool?.probe ?? null);
   if (probe === null && pool !== null && !primary) return stored;
   if (probe === null && stored !== null) return { ...stored, ...PRIMARY_TIMES };
   const hasServiceProbes = featureLevel >= LEVEL_OF.serviceProbes;
-  const protocol = probe?.fields.protocol ?? defaultProtocol(rules, featureLevel, getsCarriers);
+  const isMysql = featureLevel >= LEVEL_OF.databaseProbes && rules.some((rule) => leadsToMysql(rule, members));
+  const protocol = probe?.fields.protocol ?? (isMysql ? "mysql" : defaultProtocol(rules, featureLevel, getsCarriers));
   if (protocol === null) return null;
   const { intervalSeconds, timeoutSeconds, healthyThreshold, unhealthyThreshold } = primary
     ? PRIMARY_TIMES
@@ -64,8 +68,8 @@ const carries = ({ protocol }: VipRule, transport: "tcp" | "udp"): boolean =>
   protocol === transport || protocol === "tcp_udp";
 
 /** True for a rule to MySQL's port. MySQL and MariaDB block an address after 100 connections without a login. */
-export const leadsToMysql = (rule: VipRule): boolean =>
-  carries(rule, "tcp") && (rule.backendPort || rule.port) === 3306;
+export const leadsToMysql = (rule: VipRule, members: Members = []): boolean =>
+  carries(rule, "tcp") && [rule.backendPort || rule.port, ...members.map(({ port }) => port)].includes(3306);
 
 /** True if the first UDP rule is for DNS. It needs a `dns` check: `udpPort` also passes for a powered-off backend. */
 const asksDns = (rules: readonly VipRule[]): boolean => rules.find((rule) => carries(rule, "udp"))?.backendPort === 53;
@@ -86,7 +90,6 @@ function defaultProtocol(
   featureLevel: number,
   isCarried: boolean,
 ): HealthCheckProtocol | null {
-  if (featureLevel >= LEVEL_OF.databaseProbes && rules.some(leadsToMysql)) return "mysql";
   if (rules.some((rule) => carries(rule, "tcp"))) return "tcp";
   if (isCarried && asksDns(rules)) return "dns";
   return featureLevel >= LEVEL_OF.serviceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
@@ -96,7 +99,7 @@ function defaultProtocol(
 function portOf(protocol: HealthCheckProtocol, rules: readonly VipRule[]): Port {
   const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
   const needed = transport === "udp" ? "udp" : "tcp";
-  const ofMysql = protocol === "mysql" ? rules.find(leadsToMysql) : undefined;
+  const ofMysql = protocol === "mysql" ? rules.find((rule) => leadsToMysql(rule)) : undefined;
   const rule = ofMysql ?? rules.find((one) => carries(one, needed));
   if (transport === "none" || (rule !== undefined && rule === rules[0])) return 0 as Port;
   if (rule !== undefined) return rule.backendPort;

@@ -135,7 +135,7 @@ export function exposedPool(
   }));
   const getsCarriers = members.some(({ agentless }) => agentless) && !old.some(({ agentless }) => agentless);
   const rules = vipSpecIn(vip)?.rules.filter((rule) => rule.pool === ref.name && !isSeveral(rule)) ?? [];
-  const probe = exposedHealthCheck(exposure, { pool: spec, rules, featureLevel, getsCarriers });
+  const probe = exposedHealthCheck(exposure, { pool: spec, rules, members, featureLevel, getsCarriers });
   const base = spec ?? (canCountConnections(rules, featureLevel) ? { balance: "leastConnections" } : {});
   return objectOf(ref, stored, {
     ...base,

@@ -99,6 +99,15 @@ test("expose warns of a TCP check of MySQL", async () => {
   const { run } = await begin("mysql");
   expect((await run("expose db --port 3306 --to host-1 --probe tcp")).err).toContain("add --probe mysql://");
   expect((await run("expose both --port 80,3306 --to host-1 --probe tcp")).err).not.toContain("MySQL");
+  expect((await run("expose own --port 13306 --to host-1:3306 --probe tcp")).err).toContain("add --probe mysql://");
+});
+
+test("expose checks a member's own port 3306 with a login, and advises that for a pool without a check", async () => {
+  const { run, ok } = await begin("mysql-default");
+  await run("expose own --port 13306 --to host-1:3306");
+  expect(await ok("get pool own -o yaml")).toContain("protocol: mysql");
+  await run("expose bare --port 3306 --to host-1 --probe none");
+  expect((await run("expose bare --port 3306")).err).toContain("goes unnoticed; add --probe mysql://");
 });
 
 test("describe shows a pool's login, expected text and lease", async () => {
