@@ -11,7 +11,7 @@ import type { HealthHistoryEntry } from "../health/health.js";
 type Check = ananta.v1.FlowCheck;
 type Answer = ananta.v1.FlowCheckAnswer.$Properties;
 
-/** Maximum numbers of checks per request and of ports per check. Every port costs a connection to a backend. */
+/** Maximum numbers of checks per request and of ports per check. Every port costs a SYN to a backend. */
 const CHECKS_MAX = 64;
 const PORTS_MAX = 8;
 /** Maximum number of listening sockets in an answer. */
@@ -24,7 +24,7 @@ export interface CheckedHost {
   healthHistoryOf(dipId: DipId): readonly HealthHistoryEntry[];
   /** Number of packets to the backend and from it since the start. */
   packetsOfDip(dipId: DipId): number;
-  /** Opens a TCP connection to a port of a backend, and resets it. */
+  /** Tests a backend's TCP port with a SYN. The service sees no connection. */
   checkPort(dipId: DipId, port: number): Promise<PortAnswer>;
   /** Listening sockets of a backend. */
   socketsOf(dipId: DipId): Promise<SocketView>;

@@ -4,7 +4,7 @@ import type { PortRun } from "../../lib/dataplane/carried-flows.js";
 import type { HostEndpointItem, HealthCheckItem } from "../../lib/dataplane/host-items.js";
 import type { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 
-/** Result of a connection from the host to its backend. `blocked`: a security group does not let it in. */
+/** Result of a SYN from the host to its backend. `blocked`: a security group does not let it in. */
 export type PortAnswer = "open" | "refused" | "silent" | "blocked";
 
 /** A backend port at which a client's connection has failed, and which the host must test itself. */

@@ -59,6 +59,7 @@ interface Attempt {
   readonly check: HealthCheckItem;
   readonly address: IpAddress;
   readonly carried: CarrierPath | null;
+  readonly isSynOnly: boolean;
   deadlineMs: number;
   readonly finished: (outcome: HealthCheckOutcome) => void;
   /** The configured check, followed by the port checks, which are appended once it has a result. */
@@ -87,8 +88,8 @@ export class HealthCheckRunner {
     this.#options = options;
   }
 
-  /** Starts an attempt. Calls `finished` exactly once, unless the runner is stopped first. */
-  start(check: HealthCheckItem, nowMs: number, finished: (outcome: HealthCheckOutcome) => void): void {
+  /** Starts an attempt. Calls `finished` exactly once, unless the runner stops. `isSynOnly`: see `ExchangeOptions`. */
+  start(check: HealthCheckItem, nowMs: number, finished: Attempt["finished"], isSynOnly = false): void {
     this.nowMs = nowMs;
     const address = this.#options.host.addressOf(check.dipId);
     const carried = this.#options.host.carrierPathOf?.(check.dipId);
@@ -101,6 +102,7 @@ export class HealthCheckRunner {
       check,
       address,
       carried: carried ?? null,
+      isSynOnly,
       deadlineMs,
       finished,
       steps: [this.#stepOf(check)],
@@ -188,17 +190,13 @@ export class HealthCheckRunner {
     for (const step of steps.filter((one) => isWaiting(one) && (hasTurn || !one.needsTurn))) {
       const { check, memory } = step;
       const finished = (outcome: HealthCheckOutcome): void => this.#stepFinished(attempt, step, outcome);
+      const isSynOnly = attempt.isSynOnly || step !== first;
       step.running = isCommand(step)
         ? startCommand(check, address, finished)
         : new PathRace(
             pathsOf(check, address, sources),
             memory,
-            (path, done) =>
-              checker.start(
-                { check, address, path, isSynOnly: step !== first, ports: carried?.ports },
-                this.nowMs,
-                done,
-              ),
+            (path, done) => checker.start({ check, address, path, isSynOnly, ports: carried?.ports }, this.nowMs, done),
             finished,
           );
     }

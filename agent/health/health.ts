@@ -211,17 +211,18 @@ export class Health {
     this.#options.report(this.#monitor.states(), true);
   }
 
-  /** Opens a TCP connection to a port of a backend, and ends it. `served`: the backend ports of the rules. */
+  /** Tests a TCP port with only a SYN, since MySQL blocks clients that never log in. `served`: the rules' ports. */
   async checkPort(dipId: DipId, port: number, served: readonly ServedPort[], nowMs: number): Promise<PortAnswer> {
     const { host } = this.#options;
     if (host.addressOf(dipId) === null) return "silent";
     if (!host.letsHostIn(dipId, port)) return "blocked";
     const outcome = await new Promise<HealthCheckOutcome>((resolve) => {
       this.#checks.add(resolve);
-      this.#runner.start({ ...PORT_CHECK, dipId, port, served }, nowMs, (result) => {
+      const finished = (result: HealthCheckOutcome): void => {
         this.#checks.delete(resolve);
         resolve(result);
-      });
+      };
+      this.#runner.start({ ...PORT_CHECK, dipId, port, served }, nowMs, finished, true);
     });
     if (outcome.ok) return "open";
     return outcome.port === "closed" && outcome !== REJECTED_SYN ? "refused" : "silent";

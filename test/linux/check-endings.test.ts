@@ -189,6 +189,16 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
     expect(titles(({ service }) => service.connections > 0)).toEqual([first!.title]);
   });
 
+  it("leaves no handshake after the port test of expose and scope, and the service sees no connection", async () => {
+    await serve(["sends a banner first"], ["no fault", "a lost FIN and reset of the agent"]);
+    interpose(agent, new Map(cases.map(({ check, path }) => [check.port, path])));
+    const test = ({ check }: Case) => agent.health.checkPort(check.dipId, check.port, [], nodeClock.nowMs());
+    expect(new Set(await Promise.all(cases.map(test)))).toEqual(new Set(["open"]));
+    await untilIdle();
+    await expectNothingLeft();
+    expect(titles(({ service }) => service.connections > 0)).toEqual([]);
+  });
+
   it("of datagrams leaves nothing in the agent, whether they get no reply, a late one, two, or an error", async () => {
     const checks: HealthCheckItem[] = [];
     const delays = { silent: [], late: [1_100], twice: [0, 0] };

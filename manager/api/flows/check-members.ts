@@ -18,7 +18,7 @@ import { natTarget, poolOf, type PoolPort, portsOfRule } from "./served-ports.js
 type Member = ananta.v1.MemberCheck.$Properties;
 type FlowCheck = ananta.v1.FlowCheck.$Properties;
 
-/** Maximum number of members in one answer. Each costs connections to its backend. */
+/** Maximum number of members in one answer. Each costs SYNs to its backend. */
 const MEMBERS_MAX = 64;
 
 const PROTOCOL_TCP = 6;
