@@ -2,7 +2,6 @@
 import type { Client } from "../../lib/client/client.js";
 import { LEVEL_OF } from "../../lib/core/feature-level.js";
 import type { ApplyObject } from "../../lib/objects/kinds.js";
-import type { VipRule } from "../../lib/objects/vip.js";
 import { vipSpecOf } from "../../lib/client/message-parts.js";
 import { isRange } from "../../lib/core/rule-ports.js";
 import { readObjects } from "../objects/read-objects.js";
@@ -30,18 +29,17 @@ export async function healthCheckWarning(
     .flatMap((port) => vipSpecIn(vip)?.rules.find((rule) => serves(rule, port)) ?? []);
   if (spec === null || exposure.probe === "none") return null;
   const { name } = pool.ref;
-  const toMysql = rules.filter((rule) => leadsToMysql(rule, spec.members));
+  const isMysql = rules.some((rule) => leadsToMysql(rule, spec.members));
   const upgrade = featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and ";
   const useMysql = `${upgrade}add --probe mysql://`;
   const unchecked = `pool ${name} has no health check, so a service that stops goes unnoticed`;
   if (spec.probe === null && exposure.ports.some(isSeveral))
     return `${unchecked}; name a port, as in --probe tcp://:21`;
   if (rules.length === 0) return null;
-  if (spec.probe === null) return `${unchecked}; ${toMysql.length > 0 ? useMysql : "add --probe tcp"}`;
+  if (spec.probe === null) return `${unchecked}; ${isMysql ? useMysql : "add --probe tcp"}`;
   const { protocol, port: checkedPort } = spec.probe;
   const first = vipSpecIn(vip)?.rules.find((rule) => rule.pool === name && !isSeveral(rule));
-  const isHealthChecked = (rule: VipRule): boolean => rule.backendPort === (checkedPort || first?.backendPort);
-  if (protocol === "tcp" && toMysql.some(isHealthChecked))
+  if (protocol === "tcp" && spec.members.some(({ port }) => (checkedPort || port || first?.backendPort) === 3306))
     return `after 100 TCP checks, MySQL and MariaDB block the clients on their own server; ${useMysql}`;
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with its own port serves all rules on that port, so one health check covers them.

@@ -60,7 +60,7 @@ export function exposedHealthCheck(
     unhealthyThreshold,
     ...(hasServiceProbes && { allPorts: true }),
     ...wanted,
-    port: wanted.port || portOf(protocol, rules),
+    port: wanted.port || portOf(protocol, rules, members),
   };
 }
 
@@ -95,13 +95,14 @@ function defaultProtocol(
   return featureLevel >= LEVEL_OF.serviceProbes && rules.some((rule) => carries(rule, "udp")) ? "udpPort" : null;
 }
 
-/** Default port of a health check. 0 means the backend port of the pool's first rule. */
-function portOf(protocol: HealthCheckProtocol, rules: readonly VipRule[]): Port {
+/** Default port of a health check. 0 means each member's own port, else the backend port of the pool's first rule. */
+function portOf(protocol: HealthCheckProtocol, rules: readonly VipRule[], members: Members = []): Port {
   const { transport } = HEALTH_CHECK_PROTOCOLS[protocol];
   const needed = transport === "udp" ? "udp" : "tcp";
   const ofMysql = protocol === "mysql" ? rules.find((rule) => leadsToMysql(rule)) : undefined;
   const rule = ofMysql ?? rules.find((one) => carries(one, needed));
-  if (transport === "none" || (rule !== undefined && rule === rules[0])) return 0 as Port;
+  const hasOwnPorts = members.length > 0 && members.every(({ port }) => port);
+  if (transport === "none" || (rule !== undefined && (rule === rules[0] || hasOwnPorts))) return 0 as Port;
   if (rule !== undefined) return rule.backendPort;
   throw new UsageError(`--probe needs a ${needed.toUpperCase()} port; name one, as in ${protocol}://:8080`);
 }

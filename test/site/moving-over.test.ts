@@ -99,13 +99,18 @@ test("expose warns of a TCP check of MySQL", async () => {
   const { run } = await begin("mysql");
   expect((await run("expose db --port 3306 --to host-1 --probe tcp")).err).toContain("add --probe mysql://");
   expect((await run("expose both --port 80,3306 --to host-1 --probe tcp")).err).not.toContain("MySQL");
-  expect((await run("expose own --port 13306 --to host-1:3306 --probe tcp")).err).toContain("add --probe mysql://");
+  const warningOf = async (check: string) =>
+    (await run(`expose own --port 13306 --to host-1:3306 --probe ${check}`)).err;
+  for (const check of ["tcp", "tcp://:3306"]) expect(await warningOf(check)).toContain("add --probe mysql://");
+  expect(await warningOf("tcp://:13306")).not.toContain("MySQL");
 });
 
 test("expose checks a member's own port 3306 with a login, and advises that for a pool without a check", async () => {
   const { run, ok } = await begin("mysql-default");
-  await run("expose own --port 13306 --to host-1:3306");
-  expect(await ok("get pool own -o yaml")).toContain("protocol: mysql");
+  await run("expose own --port 53/udp,13306 --to host-1:3306");
+  const pool = await ok("get pool own -o yaml");
+  expect(pool).toContain("protocol: mysql");
+  expect(pool, "the check's port").not.toContain("port: 13306");
   await run("expose bare --port 3306 --to host-1 --probe none");
   expect((await run("expose bare --port 3306")).err).toContain("goes unnoticed; add --probe mysql://");
 });
