@@ -151,6 +151,18 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     ]);
   });
 
+  it("--seed names the seed of --all, and another one begins a new run", () => {
+    const run = checkout();
+    const upgrades = (seed: string) =>
+      run(["--seed", seed, "--all", "--only", "upgrade"]).calls.filter((call) => call.includes("upgrade-test"));
+    expect(["12", "12", "13"].map(upgrades)).toEqual([
+      ["npm run upgrade-test -- --seed 12"],
+      [],
+      ["npm run upgrade-test -- --seed 13"],
+    ]);
+    expect(run(["--seed", "x"])).toMatchObject({ status: 2, calls: [] });
+  });
+
   it("--resume runs what an interrupted run has left, with its seed, and keeps its results", () => {
     const run = checkout();
     const failing = `*"-- archive") exit 7 ;;`;
