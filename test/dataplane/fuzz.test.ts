@@ -17,7 +17,7 @@ import { innerFamily } from "../../lib/packet/ip-in-ip.js";
 import { formatWords } from "../../lib/packet/address-words.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { isIcmp, isLaterFragment, parseIpHeader, parsePorts, startsTcpFlow } from "../../lib/packet/parse.js";
-import { redirectOf } from "../packet/fixtures/agent-rows-fastpath.js";
+import { FASTPATH_HANDSHAKE, redirectOf } from "../packet/fixtures/agent-rows-fastpath.js";
 import { AGENT_CHANCE_ROWS } from "../packet/fixtures/agent-rows-second-chance.js";
 import { MUX, MUX6, MUX_CONFIGURATIONS } from "../packet/fixtures/mux-site.js";
 import { packetOf, toHex } from "../packet/fixtures/notation.js";
@@ -246,7 +246,10 @@ describe("damaged packets", () => {
       let nowMs = 1_000;
       for (let sent = 0; sent < PACKETS; sent += BATCH) {
         batch.clear();
-        for (let i = 0; i < BATCH; i++) {
+        // Else a segment of the backend may come first, and keep the ports of FastPath's flow for an outbound one.
+        for (const step of sent === 0 ? FASTPATH_HANDSHAKE : [])
+          batch.append(packetOf(step.in), step.link ?? WIRE_LINK);
+        for (let i = batch.count; i < BATCH; i++) {
           const seed = seeds[random.below(seeds.length)]!;
           batch.append(damaged(random, seed.packet, seed.link === WIRE_LINK ? [0, 20] : [0]), seed.link);
         }

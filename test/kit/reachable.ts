@@ -25,6 +25,8 @@ const INTERNAL_DATA =
   /^(context|previous|table|elements|properties|buffer|backing_store|first|second|parent|\d+|\d+ \/ part of key .*)$/s;
 /** The table of a weak collection keeps its largest size, which depends on when the garbage collector ran. */
 const WEAK = /^Weak(Map|Set)$/;
+/** The array of a `Fifo` that is always short still grows up to this size, and is then compacted. It does not count. */
+const FIFO_SPARE_BYTES = 1_200;
 
 class ReachableRoots extends Array<object> {}
 
@@ -61,11 +63,18 @@ export async function reachableBytes(objects: readonly object[]): Promise<readon
     return ["script", "script_or_debug_info"].some((name) => nameOf(follow(shared, name)).includes(TESTS));
   }
 
+  function spareBytes(node: number): number {
+    if (typeOf(node) !== "object" || nameOf(node) !== "Fifo") return 0;
+    const slots = follow(node, "#slots");
+    const elements = follow(slots, "elements");
+    return elements === slots ? 0 : Math.min(FIFO_SPARE_BYTES, field(elements, "self_size"));
+  }
+
   function measure(root: number): ReadonlyMap<string, number> {
     const bytes = new Map<string, number>();
     const places = new Map([[root, ""]]);
     for (const [node, place] of places) {
-      bytes.set(place, (bytes.get(place) ?? 0) + field(node, "self_size"));
+      bytes.set(place, (bytes.get(place) ?? 0) + field(node, "self_size") - spareBytes(node));
       if (typeOf(node) === "object" && WEAK.test(nameOf(node))) continue;
       const owner = nameOf(node).replace(/^system \/ Context.*/, "closure");
       const isOwner = typeOf(node) === "object" && !/^(Object|Array|Map|Set|Fifo)$/.test(owner);

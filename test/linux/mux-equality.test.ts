@@ -373,7 +373,8 @@ it.skipIf(!isRoot)(`least connections stays in the kernel while clients use thei
     expect(actual, `packet ${sent}`).toEqual(expected);
     if (client === 0) locators.add(actual![0]!.subarray(16, 20).join());
     if (sent >= 1_000 && !kernel.wasInKernel) inPipeline++;
-    if (random.below(20) === 0) for (const mux of muxes) mux.elapse(10);
+    // Until a tick has offloaded a client's entry, the kernel misses its close, and keeps the next SYN at its member.
+    if (random.below(20) === 0 || step === 1) for (const mux of muxes) mux.elapse(10);
   }
   kernel.close();
   expect([locators.size, inPipeline]).toEqual([4, 0]);

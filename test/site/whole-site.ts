@@ -75,6 +75,8 @@ export class WholeSite extends VirtualSite {
   readonly #withoutProbes = new Set<string>();
   #outside: DatagramSocket | null = null;
   #deletions = 0;
+  /** Drops of the start: a MUX probes hosts as soon as it has a view, which may be before they know it. */
+  #earlyProbes = 0;
   #fabric!: Fabric;
 
   private constructor(options: WholeSiteOptions) {
@@ -111,6 +113,7 @@ export class WholeSite extends VirtualSite {
     const vips = objects.filter(({ vip }) => vip !== undefined && vip !== null).length;
     await world.runUntil(() => site.muxes.every((mux) => mux.status().announced.length === vips), 5_000, "all routes");
     await world.advance(500); // the agents get their reserve of SNAT ports
+    site.#earlyProbes = site.hostDrops()["unknown_encapsulator"] ?? 0;
     return site;
   }
 
@@ -381,7 +384,9 @@ export class WholeSite extends VirtualSite {
   }
 
   hostDrops(): Readonly<Record<string, number>> {
-    return dropsOf(this.agents.map((agent) => agent.dataplane.telemetry.counters()));
+    const counters = this.agents.map((agent) => agent.dataplane.telemetry.counters());
+    const { unknown_encapsulator: unknown = 0, ...others } = dropsOf(counters);
+    return unknown > this.#earlyProbes ? { ...others, unknown_encapsulator: unknown - this.#earlyProbes } : others;
   }
 
   // ---- internals ----
