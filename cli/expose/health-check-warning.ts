@@ -31,15 +31,16 @@ export async function healthCheckWarning(
   const { name } = pool.ref;
   const isMysql = rules.some((rule) => leadsToMysql(rule, spec.members));
   const upgrade = featureLevel >= LEVEL_OF.databaseProbes ? "" : "run ananta cluster upgrade, and ";
-  const useMysql = `${upgrade}add --probe mysql://`;
+  const useMysql = `${upgrade}add --probe mysql://${spec.probe?.port ? `:${spec.probe.port}` : ""}`;
   const unchecked = `pool ${name} has no health check, so a service that stops goes unnoticed`;
   if (spec.probe === null && exposure.ports.some(isSeveral))
     return `${unchecked}; name a port, as in --probe tcp://:21`;
   if (rules.length === 0) return null;
   if (spec.probe === null) return `${unchecked}; ${isMysql ? useMysql : "add --probe tcp"}`;
   const { protocol, port: checkedPort } = spec.probe;
-  const first = vipSpecIn(vip)?.rules.find((rule) => rule.pool === name && !isSeveral(rule));
-  if (protocol === "tcp" && spec.members.some(({ port }) => (checkedPort || port || first?.backendPort) === 3306))
+  const firstPort = vipSpecIn(vip)?.rules.find((rule) => rule.pool === name && !isSeveral(rule))?.backendPort ?? -1;
+  const checksMysql = (ownPort = 0) => [3306, isMysql && ownPort].includes(checkedPort || ownPort || firstPort);
+  if (protocol === "tcp" && spec.members.some(({ port }) => checksMysql(port)))
     return `after 100 TCP checks, MySQL and MariaDB block the clients on their own server; ${useMysql}`;
   if (spec.probe.allPorts === true || exposure.probe?.fields.allPorts === false) return null;
   // A member with its own port serves all rules on that port, so one health check covers them.

@@ -103,6 +103,8 @@ test("expose warns of a TCP check of MySQL", async () => {
     (await run(`expose own --port 13306 --to host-1:3306 --probe ${check}`)).err;
   for (const check of ["tcp", "tcp://:3306"]) expect(await warningOf(check)).toContain("add --probe mysql://");
   expect(await warningOf("tcp://:13306")).not.toContain("MySQL");
+  expect((await run("expose moved --port 3306 --to host-1:3307 --probe tcp")).err).toMatch(/--probe mysql:\/\/$/m);
+  expect((await run("expose web --port 80 --to host-1 --probe tcp://:3306")).err).toContain("--probe mysql://:3306");
 });
 
 test("expose checks a member's own port 3306 with a login, and advises that for a pool without a check", async () => {
