@@ -23,10 +23,11 @@ sources() {
 # begin_run KIND: forgets the last run.
 begin_run() { rm -rf "$state" && mkdir -p "$state" && echo "$seed $(sources) $1" >"$state/run"; }
 
-# can_resume KIND: true if the last run was of this kind and of these sources.
+# can_resume KIND: true if the last run was of this kind and of these sources, and had the chosen seed, if any.
 can_resume() {
   local digest
-  [ -e "$state/run" ] && digest="$(sources)" && [ "$(cut -d ' ' -f 2- "$state/run")" = "$digest $1" ]
+  [ -e "$state/run" ] && digest="$(sources)" && [ "$(cut -d ' ' -f 2- "$state/run")" = "$digest $1" ] &&
+    [[ -z "$chosen_seed" || "$(cut -d ' ' -f 1 "$state/run")" == "$chosen_seed" ]]
 }
 
 # resume_run KIND: takes the seed of the last run.

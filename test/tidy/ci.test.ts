@@ -163,6 +163,16 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     expect(run(["--seed", "x"])).toMatchObject({ status: 2, calls: [] });
   });
 
+  it("--all goes on with a seed that was named once, and the gate does not", () => {
+    const run = checkout();
+    const chaos = (...args: string[]) => run([...args, "--only", "chaos"]).calls.find((call) => call.includes("chaos"));
+    run(["--all", "--seed", "12", "--only", "upgrade"]);
+    expect(chaos("--all")).toContain("--seed 12 ");
+    expect(chaos("--all", "--seed", "12"), "the step has ended").toBeUndefined();
+    run(["--seed", "12", "--only", "static"]);
+    expect(chaos()).toContain("--seed 1 ");
+  });
+
   it("--resume runs what an interrupted run has left, with its seed, and keeps its results", () => {
     const run = checkout();
     const failing = `*"-- archive") exit 7 ;;`;
