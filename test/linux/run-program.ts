@@ -1,5 +1,6 @@
 /** Runs BPF programs of the kernel on single packets, without an interface (BPF_PROG_TEST_RUN). */
 import koffi from "koffi";
+import { assert } from "../../lib/core/assert.js";
 import { checked, mapMemory } from "../../lib/linux/system.js";
 
 const run = koffi.load("libbpf.so.1").func("int bpf_prog_test_run_opts(int, void*)") as (
@@ -8,6 +9,8 @@ const run = koffi.load("libbpf.so.1").func("int bpf_prog_test_run_opts(int, void
 ) => number;
 
 const PACKET_BYTES = 4_096;
+/** Some kernels run a program only on a frame that fits into one page, between headroom and `skb_shared_info`. */
+const FRAME_BYTES_MAX = 3_500;
 /** Index of the interface on which packets arrive by default. */
 export const LOOPBACK = 1;
 const ETHERNET_BYTES = 14;
@@ -87,6 +90,7 @@ export class ProgramRun {
   }
 
   #run(packet: Uint8Array, etherType: number | undefined, hasContext: boolean): void {
+    assert(ETHERNET_BYTES + packet.length <= FRAME_BYTES_MAX, "the frame is small enough for every kernel");
     this.#view.setUint16(12, etherType ?? (packet.length > 0 && packet[0]! >>> 4 === 4 ? 0x0800 : 0x86dd));
     this.#bytes.set(packet, ETHERNET_BYTES);
     const options = this.#options;

@@ -1,9 +1,11 @@
 /** A pool with several members on one server, each with its own port (docs/reference/configuration.md). */
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import type { Port } from "../../lib/core/brands.js";
+import { PacketFramer } from "../../lib/dataplane/fabric-frame.js";
 import { trafficMetrics } from "../../manager/traffic-metrics.js";
 import type { TcpHandle } from "../../sandbox/endpoints/endpoint.js";
 import { line } from "../../sandbox/endpoints/identity-server.js";
+import { packetOf, toHex } from "../packet/fixtures/notation.js";
 import { Call } from "./call.js";
 import { DATA_PORT, Session, VIP } from "./database-site.js";
 import { type EverydaySite, everydaySite } from "./everyday-site.js";
@@ -114,20 +116,30 @@ test("a member that returns within its drain keeps its connections", async () =>
 test("both ports answer datagrams in fragments", async () => {
   await begin("host-1:7001,host-1:7002");
   const { site, ok } = made;
+  const [client, host] = [site.clients[0]!, site.plan.hosts[0]!];
+  const fragments = (from: string, to: number, ttl = 64): Uint8Array[] =>
+    ["frag=0+ cut=1480", "frag=185+ cut=1480", "frag=370 cut=1048"].map((part) =>
+      packetOf(`udp ${from} > ${client.address}:${to} data=4000 id=${to} ttl=${ttl} df=0 ${part}`),
+    );
+  // A simulated endpoint neither fragments nor reassembles, so the test does its part on both sides.
+  const kernel = site.world.kernelOf(site.world.env("fragmenter"));
+  const answering = new Set<number>();
   for (const port of [7_001, 7_002])
-    site.backend(1).listenUdp(port as Port, (_, __, reply) => reply(new Uint8Array(4_000).fill(port % 10)));
+    site.backend(1).listenUdp(port as Port, (_, { sourcePort }) => {
+      answering.add(port);
+      for (const fragment of fragments(`${A}:${port}`, sourcePort))
+        kernel.send(new PacketFramer().frame(fragment), host.backends[0]!.nic, host.vmListen);
+    });
+  const arrived: string[] = [];
+  vi.spyOn(client, "receive").mockImplementation((packet) => void arrived.push(toHex(packet)));
   await ok("expose web --port 53/udp --probe none");
-  const answers = new Set<string>();
   for (let port = 30_000; port < 30_020; port++) {
-    site.clients[0]!.listenUdp(port as Port, (payload) => void answers.add(`${port} ${payload.length} ${payload[0]!}`));
-    const ends = { source: site.clients[0]!.address, sourcePort: port as Port, destination: address(VIP) };
-    site.clients[0]!.sendUdp({ ...ends, destinationPort: 53 as Port }, line("ask"));
+    const ends = { source: client.address, sourcePort: port as Port, destination: address(VIP) };
+    client.sendUdp({ ...ends, destinationPort: 53 as Port }, line("ask"));
+    await site.advance(50);
+    expect(arrived.splice(0).sort()).toEqual(fragments(`${VIP}:53`, port, 63).map(toHex).sort()); // one router
   }
-  await site.advance(500);
-  expect([answers.size, new Set([...answers].map((text) => text.slice(6)))]).toEqual([
-    20,
-    new Set(["4000 1", "4000 2"]),
-  ]);
+  expect(answering).toEqual(new Set([7_001, 7_002]));
 });
 
 test("a drain names one port or the whole server, and flow reset ends the connections of all", async () => {
