@@ -252,6 +252,7 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     ip(`link add link eth0 name eth0.5 address 02:00:00:00:00:05 type macvlan`);
     ip("link set eth0.5 up");
     ip("address add 10.9.0.2/32 dev eth0.5");
+    ip("address del fd00:9::2/64 dev eth0"); // some kernels refuse an IPv6 gateway from another link's subnet
     addRouter("eth0.5");
     mux = new MuxOnCable(ITEMS, { interface: "eth0.5" });
     wire = new Wire();
