@@ -3,7 +3,7 @@ import { defer } from "../checks/check.js";
 import type { Database } from "./database.js";
 import type { Server } from "./server.js";
 
-export const PEER_ADDRESS = "10.0.0.60";
+export const PEER_ADDRESS = "10.0.0.49";
 
 /** Times and thresholds are those of `ananta expose --primary`. */
 const haproxySettings = ({ port, haproxyCheck }: Database, servers: readonly Server[]): string => `

@@ -32,7 +32,8 @@ export async function given(count: Count): Promise<readonly Server[]> {
   if (presentCount === 0) {
     await makeSwitch("switch");
     await Promise.all([CLIENT.create(), WITNESS.create()]);
-    const output = await setUp(S1, "ananta init --addresses 10.0.0.50-10.0.0.59");
+    // A deleted VIP's address rests for two minutes, so the pool must outlast the VIPs of several checks.
+    const output = await setUp(S1, "ananta init --addresses 10.0.0.50-10.0.0.99");
     joinCommand = /ananta join .*/.exec(output)?.[0] ?? "false";
     presentCount = 1;
   }
