@@ -91,7 +91,7 @@ export function agentMetrics(agent: Agent): readonly Metric[] {
     },
     {
       name: "ananta_agent_second_chance_limits_total",
-      help: "Second chance: look-ups of slots with more than eight owners (owners), and tables, rules and owners without room (tables).",
+      help: "Second chance: look-ups of slots with owners at more than eight locators (owners), and tables, rules and owners without room (tables).",
       labels: ["limit"],
       read: () => {
         const { ownersLeftOut, forgotten } = agent.dataplane.secondChance();

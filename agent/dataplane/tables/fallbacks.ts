@@ -55,7 +55,7 @@ export class Fallbacks {
       const time = this.#arrival(i, slot);
       let at = end;
       while (at > count && times[at - 1]! > time) at--;
-      if (at === list.length || isAmong(dipId, list, count)) continue;
+      if (at === list.length || (count > 0 && list.lastIndexOf(dipId, count - 1) >= 0)) continue;
       if (end < list.length) end++;
       list.copyWithin(at + 1, at, end - 1);
       times.copyWithin(at + 1, at, end - 1);
@@ -89,11 +89,6 @@ export class Fallbacks {
     const isOwner = this.#slots !== null && this.#members[this.#slots[slot]!]!.memberId === memberId;
     return (isOwner ? -1 : time) + carrierLot(dipId, slot) * LOT_TIME;
   }
-}
-
-function isAmong(dipId: number, list: Int32Array, count: number): boolean {
-  for (let at = 0; at < count; at++) if (list[at] === dipId) return true;
-  return false;
 }
 
 /** Multiplicative inverse modulo a prime below 2^26, by Fermat's little theorem. */

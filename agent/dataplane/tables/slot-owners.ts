@@ -3,7 +3,7 @@
  * earlier Maglev tables of the MUXes, newest first. The owners of a flow are the members that have its slot in these
  * tables, each once. Fallbacks from the newest table fill the rest of the list (`fallbacks.ts`).
  *
- *     VIP:port -> rule -> pool, distribution -> hash -> slot -> owners, newest first, eight at most -> their locators
+ *     VIP:port -> rule -> pool, distribution -> hash -> slot -> owners, newest first -> their locators, eight at most
  *
  * Invariants
  * (S1) Owners and their order depend only on the items and the site's hash key, so hosts with the same view agree.
@@ -28,8 +28,9 @@ import { type Addresses, NO_ADDRESS } from "./addresses.js";
 import { RangeIndex } from "./range-index.js";
 import { Fallbacks } from "./fallbacks.js";
 
-/** Maximum number of owners and fallbacks of one slot, and thus of hosts that a segment without state visits. */
-const OWNERS_MAX = 8;
+/** Maximum number of locators that a segment without state visits, and of the owners and fallbacks at them. */
+const LOCATORS_MAX = 8;
+const OWNERS_MAX = 32;
 
 /**
  * Maximum number of segments of one pool forwarded per second. More than this is a flood and not moved flows, and hosts
@@ -66,7 +67,7 @@ interface OwnedPool {
 export class SlotOwners {
   /** Result of the last `lookUp`: DIP ids of the slot's owners, newest first. `addFallbacks` appends to it. */
   readonly owners = new Int32Array(OWNERS_MAX);
-  /** Look-ups that found more than eight owners. `forgotten`: tables, rules and owners that had no room (S2). */
+  /** Look-ups that had to leave out owners. `forgotten`: tables, rules and owners that had no room (S2). */
   overflowed = 0;
   forgotten = 0;
   readonly #addresses: Addresses;
@@ -155,19 +156,17 @@ export class SlotOwners {
   lookUp(poolId: PoolId, hash: number): number {
     const pool = this.#pools.get(poolId);
     if (pool === undefined) return 0;
-    const { owners } = this;
     const { tables } = pool;
     let count = 0;
     for (let at = 0; at < tables.length; at++) {
       const owner = maglevMember(this.#built(pool, tables[at]!), hash); // at < length
       if (owner === 0 || this.indexOf(owner, count) >= 0 || this.locatorOf(poolId, owner) === NO_ADDRESS) continue;
-      if (count === OWNERS_MAX) {
-        this.overflowed++;
-        break;
-      }
-      owners[count++] = owner;
+      if (count < OWNERS_MAX) this.owners[count] = owner;
+      count++;
     }
-    return count;
+    const reached = this.#withinReach(poolId, Math.min(count, OWNERS_MAX));
+    if (reached < count) this.overflowed++;
+    return reached;
   }
 
   /**
@@ -184,7 +183,17 @@ export class SlotOwners {
     let end = candidates === 0 ? count : Math.min(count + 1, fallbacksOf(newest).append(hash, this.owners, count));
     for (let at = 0; at < candidates && end < OWNERS_MAX; at++)
       if (this.indexOf(this.#candidates[at]!, end) < 0) this.owners[end++] = this.#candidates[at]!;
-    return fallbacksOf(newest).append(hash, this.owners, end);
+    return this.#withinReach(pool.poolId, fallbacksOf(newest).append(hash, this.owners, end));
+  }
+
+  /** Returns how many of the first `count` of `owners` come before the ninth locator. One visit serves a locator. */
+  #withinReach(poolId: PoolId, count: number): number {
+    if (count <= LOCATORS_MAX) return count;
+    for (let at = 0, locators = 0; at < count; at++) {
+      const isNew = this.indexOfLocator(poolId, this.locatorOf(poolId, this.owners[at]!), at) < 0; // at < count
+      if (isNew && ++locators > LOCATORS_MAX) return at;
+    }
+    return count;
   }
 
   /** Newest Maglev table of the rule's pool, or null. */
@@ -255,8 +264,7 @@ export class SlotOwners {
 
   /** Index of the DIP among the first `count` of `owners`, or -1. */
   indexOf(dipId: number, count: number): number {
-    for (let at = 0; at < count; at++) if (this.owners[at] === dipId) return at;
-    return -1;
+    return count === 0 ? -1 : this.owners.lastIndexOf(dipId, count - 1); // a DIP is listed once
   }
 
   /** Index of the first DIP with this locator among the first `count` of `owners`, or -1. */
@@ -375,11 +383,8 @@ export class SlotOwners {
     this.#hasUnbuilt = false;
   }
 
-  /** Number of known tables. */
   get tableCount(): number {
-    let count = 0;
-    for (const { tables } of this.#pools.values()) count += tables.length;
-    return count;
+    return [...this.#pools.values()].reduce((count, { tables }) => count + tables.length, 0);
   }
 
   #built(pool: OwnedPool, table: KnownTable): MaglevTable {

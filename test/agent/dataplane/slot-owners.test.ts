@@ -77,7 +77,7 @@ describe("owners of a slot", () => {
     expect(owners.tableCount).toBe(known.size);
   });
 
-  it("are at most eight, and further ones are counted", () => {
+  it("have at most eight locators, and further ones are counted", () => {
     const { owners } = slotOwners();
     for (let dipId = 1; dipId <= 10; dipId++) {
       owners.putOwner(owner(dipId));
@@ -134,4 +134,39 @@ it("the first fallback comes before the candidates, because it is the owner for 
     return owners.owners[1];
   };
   for (let hash = 0; hash < 100; hash++) expect(secondOf(1, hash)).toBe(secondOf(0, hash));
+});
+
+describe("DIPs that share a locator", () => {
+  /** DIPs 1 to 30, three at each locator, with one rule that hashes and one that dispatches. */
+  function sharing(): SlotOwners {
+    const { owners } = slotOwners();
+    for (let dipId = 1; dipId <= 30; dipId++)
+      owners.putOwner({ ...owner(dipId), locator: owner(Math.ceil(dipId / 3)).locator });
+    owners.putRule(rule(POOL, 80));
+    owners.putRule({ ...rule(POOL, 81), dispatch: {} });
+    return owners;
+  }
+  const dipsUpTo = (last: number): number[] => Array.from({ length: last }, (_, at) => at + 1);
+  const locatorsIn = (owners: SlotOwners, count: number): number =>
+    new Set(owners.owners.slice(0, count).map((dipId) => owners.locatorOf(POOL, dipId))).size;
+
+  it("count as one of the eight former owners", () => {
+    const owners = sharing();
+    for (const dipId of dipsUpTo(24)) owners.putTable(table(dipId, dipId), 0);
+    expect([found(owners, 5), owners.overflowed]).toEqual([dipsUpTo(24).toReversed(), 0]);
+    owners.putTable(table(25, 25), 0);
+    expect([found(owners, 5), owners.overflowed]).toEqual([dipsUpTo(25).toReversed().slice(0, 22), 1]);
+  });
+
+  it.each([
+    { kind: "fallbacks", ruleAt: 0 },
+    { kind: "candidates and fallbacks", ruleAt: 1 },
+  ])("count as one among $kind, so that the search reaches eight locators", ({ ruleAt }) => {
+    for (const members of [24, 30]) {
+      const owners = sharing();
+      owners.putTable({ ...table(1, ...dipsUpTo(members)), maxMembers: 30 }, 0);
+      for (let hash = 0; hash < 200; hash++)
+        expect(locatorsIn(owners, owners.addFallbacks(ruleAt, hash, owners.lookUp(POOL, hash)))).toBe(8);
+    }
+  });
 });
