@@ -65,7 +65,7 @@ export async function expose(command: string): Promise<string> {
   const [, , name = ""] = command.split(" ");
   defer(() => S1.run(`ananta delete vip ${name} && ananta delete pool ${name}`));
   const output = await S1.run(command);
-  const address = /\b10\.0\.0\.5\d\b/.exec(output)?.[0];
+  const address = /\b10\.0\.0\.[5-9]\d\b/.exec(output)?.[0];
   if (address === undefined) throw new Error(`there is no address in:\n${output}`);
   return address;
 }
