@@ -29,7 +29,7 @@ import { RangeIndex } from "./range-index.js";
 import { Fallbacks } from "./fallbacks.js";
 
 /** Maximum number of locators that a segment without state visits, and of the owners and fallbacks at them. */
-const LOCATORS_MAX = 8;
+export const LOCATORS_MAX = 8;
 const OWNERS_MAX = 32;
 
 /**
@@ -156,10 +156,9 @@ export class SlotOwners {
   lookUp(poolId: PoolId, hash: number): number {
     const pool = this.#pools.get(poolId);
     if (pool === undefined) return 0;
-    const { tables } = pool;
     let count = 0;
-    for (let at = 0; at < tables.length; at++) {
-      const owner = maglevMember(this.#built(pool, tables[at]!), hash); // at < length
+    for (let at = 0; at < pool.tables.length; at++) {
+      const owner = maglevMember(this.#built(pool, pool.tables[at]!), hash); // at < length
       if (owner === 0 || this.indexOf(owner, count) >= 0 || this.locatorOf(poolId, owner) === NO_ADDRESS) continue;
       if (count < OWNERS_MAX) this.owners[count] = owner;
       count++;
@@ -264,7 +263,8 @@ export class SlotOwners {
 
   /** Index of the DIP among the first `count` of `owners`, or -1. */
   indexOf(dipId: number, count: number): number {
-    return count === 0 ? -1 : this.owners.lastIndexOf(dipId, count - 1); // a DIP is listed once
+    for (let at = 0; at < count; at++) if (this.owners[at] === dipId) return at;
+    return -1;
   }
 
   /** Index of the first DIP with this locator among the first `count` of `owners`, or -1. */
@@ -327,9 +327,8 @@ export class SlotOwners {
       const passes = new TokenBucket(PASSES_PER_SECOND, PASSES_PER_SECOND);
       this.#pools.set(item.poolId, (pool = { poolId: item.poolId, tables: [], passes }));
     }
-    const { tables } = pool;
-    const at = tables.findIndex((other) => other.item.revision < item.revision);
-    tables.splice(at < 0 ? tables.length : at, 0, { item, sinceMs: nowMs, built: null, fallbacks: null });
+    const at = pool.tables.findIndex((other) => other.item.revision < item.revision);
+    pool.tables.splice(at < 0 ? pool.tables.length : at, 0, { item, sinceMs: nowMs, built: null, fallbacks: null });
     this.#hasUnbuilt = true;
   }
 
