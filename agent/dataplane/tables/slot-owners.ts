@@ -53,7 +53,6 @@ interface KnownTable {
   readonly sinceMs: number;
   /** The Maglev table; null: not built yet. */
   built: MaglevTable | null;
-  /** Created on first use by `fallbacksOf`. */
   fallbacks: Fallbacks | null;
 }
 
@@ -160,8 +159,7 @@ export class SlotOwners {
     for (let at = 0; at < pool.tables.length; at++) {
       const owner = maglevMember(this.#built(pool, pool.tables[at]!), hash); // at < length
       if (owner === 0 || this.indexOf(owner, count) >= 0 || this.locatorOf(poolId, owner) === NO_ADDRESS) continue;
-      if (count < OWNERS_MAX) this.owners[count] = owner;
-      count++;
+      this.owners[count++] = owner; // a typed array ignores writes beyond its end
     }
     const reached = this.#withinReach(poolId, Math.min(count, OWNERS_MAX));
     if (reached < count) this.overflowed++;
@@ -408,8 +406,7 @@ export class SlotOwners {
   }
 
   #take(pool: OwnedPool, at: number): void {
-    const [gone] = pool.tables.splice(at, 1);
-    this.#slots -= gone?.built?.slots.length ?? 0;
+    this.#slots -= pool.tables.splice(at, 1)[0]?.built?.slots.length ?? 0;
   }
 }
 

@@ -113,8 +113,14 @@ static __noinline int keep_in_overflow(struct __sk_buff *skb, const struct packe
 // Counts a packet or logs it for the agent. Call it before the translation. `interface`: as in `struct logged`.
 static __always_inline void report(struct __sk_buff *skb, const struct packet_meta *meta, __u32 interface) {
   bool from_backend = interface != FROM_WIRE;
-  if (meta->record && !is_closing(meta->tcp_flags)) {
-    count(meta->record, from_backend, skb->gso_segs, skb->len - ETH_HLEN - meta->outer_bytes, meta->acknowledged);
+  struct record *record = meta->record;
+  if (record && !is_closing(meta->tcp_flags)) {
+    __u32 bytes = skb->len - ETH_HLEN - meta->outer_bytes;
+    __u32 header_bytes = ip_header_bytes(meta->is_ipv6) + (is_of_tcp(meta) ? meta->tcp_bytes : sizeof(struct udphdr));
+    record->packets[from_backend] += segments_of(skb->gso_segs, skb->gso_size, bytes - header_bytes);
+    record->bytes[from_backend] += bytes;
+    if (meta->acknowledged) record->acknowledged[from_backend] = meta->acknowledged;
+    record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // the coarse clock lags by a few ms
     return;
   }
   if (meta->is_unlogged || add_to_summary(skb, meta, from_backend)) return;

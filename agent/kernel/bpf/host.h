@@ -348,12 +348,8 @@ static __always_inline void mark_if_floating(struct __sk_buff *skb, const struct
     skb->mark = HANDLED;
 }
 
-static __always_inline void count(struct record *record, bool from_backend, __u32 packets, __u32 bytes,
-                                  __u32 acknowledged) {
-  record->packets[from_backend] += packets ? packets : 1;
-  record->bytes[from_backend] += bytes;
-  if (acknowledged) record->acknowledged[from_backend] = acknowledged;
-  record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // the coarse clock lags by a few ms
+static __always_inline bool is_of_tcp(const struct packet_meta *meta) {
+  return (__u8)meta->key.protocol == IPPROTO_TCP;
 }
 
 // The bytes that NAT rewrites in an IPv4 packet, from the header checksum to the ports. `unused` aligns the addresses.

@@ -54,10 +54,6 @@ static __always_inline bool is_same(const struct address *a, const struct addres
   return a->word[3] == b->word[3] && a->word[2] == b->word[2] && a->word[1] == b->word[1] && a->word[0] == b->word[0];
 }
 
-static __always_inline bool is_of_tcp(const struct packet_meta *meta) {
-  return (__u8)meta->key.protocol == IPPROTO_TCP;
-}
-
 // True until the agent has processed the log up to a second after the entry began. An entry may stay in its map for
 // weeks, so that a signed difference of the times would wrap. Another processor may have read the clock after `now`.
 static __always_inline bool is_recent(const struct pending_flow *pending, const struct log_state *state, __u32 now) {

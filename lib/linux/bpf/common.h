@@ -85,6 +85,11 @@ static __always_inline __u32 ip_header_bytes(bool is_ipv6) {
   return is_ipv6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr);
 }
 
+// Number of packets on the wire. The kernel leaves `gso_segs` 0 in a GSO packet from virtio or a tap device.
+static __always_inline __u32 segments_of(__u32 gso_segs, __u32 gso_size, __u32 data_bytes) {
+  return gso_segs ?: gso_size && data_bytes ? (data_bytes + gso_size - 1) / gso_size : 1;
+}
+
 // ---- between MUXes and hosts ----
 
 #define PEER_PORT 46802               // messages between MUXes

@@ -84,7 +84,8 @@ static __always_inline const struct hop *hop_of(const struct dip *dip, __u32 has
 // Returns the packet's target, and counts and records the packet. The pipeline gets captured and oversized packets.
 static __always_inline struct target apply_decision(const struct flow *flow, struct decision decision, struct vip *vip,
                                                     struct inner inner, struct arrival from) {
-  struct traffic traffic = {from.segments, inner.bytes + (from.segments - 1) * inner.header_bytes};
+  __u32 segments = segments_of(from.segments, from.segment_bytes, inner.bytes - inner.header_bytes);
+  struct traffic traffic = {segments, inner.bytes + (segments - 1) * inner.header_bytes};
   if (rarely(decision.dip == UNSURE) || (rarely(vip->drop & IS_WATCHED) && !from.is_alone))
     return (struct target){UNKNOWN};
   if (rarely(decision.dip < 0)) {
