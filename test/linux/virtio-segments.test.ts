@@ -11,15 +11,19 @@ import { ProgramRun } from "./run-program.js";
 
 const CLIENT = "198.51.100.7:40000";
 const SEGMENT_BYTES = 100;
+const DATA_OFFSET_AT = 20 + 12;
 const SIZES = [
   { bytes: 1_000, segments: 10 },
   { bytes: 1_001, segments: 11 },
 ];
 
 describe.skipIf(!isRoot)(`a GSO packet without a count of its segments (${needsRoot})`, () => {
-  it.each(SIZES.flatMap((size) => ["TCP", "UDP"].map((protocol) => ({ ...size, protocol }))))(
-    "counts as $segments packets in a host's offloaded flow of $protocol",
-    ({ bytes, segments, protocol }) => {
+  it.each([
+    ...SIZES.flatMap((size) => ["TCP", "UDP"].map((protocol) => ({ ...size, protocol, isCut: false }))),
+    { bytes: 10, segments: 1, protocol: "TCP", isCut: true },
+  ])(
+    "counts as $segments packets in a host's offloaded flow of $protocol; header cut off: $isCut",
+    ({ bytes, segments, protocol, isCut }) => {
       const kernel = new HostKernel();
       onTestFinished(() => kernel.close());
       const host = new KernelHost(kernel, [
@@ -43,8 +47,10 @@ describe.skipIf(!isRoot)(`a GSO packet without a count of its segments (${needsR
       } else host.fromMux(udp(CLIENT, `${VIP}:53`));
       for (let sent = 0; sent < 20; sent++) host.fromBackend(reply(new Uint8Array(0)));
       const before = packets();
-      kernel.segmentBytes = SEGMENT_BYTES;
-      host.fromBackend(reply(new Uint8Array(bytes)));
+      const packet = reply(new Uint8Array(bytes));
+      if (isCut) packet[DATA_OFFSET_AT] = 0xf0; // a header of 60 bytes
+      kernel.segmentBytes = isCut ? 1 : SEGMENT_BYTES;
+      host.fromBackend(packet);
       expect([host.tookLast, packets() - before]).toEqual([true, segments]);
     },
   );

@@ -116,8 +116,8 @@ static __always_inline void report(struct __sk_buff *skb, const struct packet_me
   struct record *record = meta->record;
   if (record && !is_closing(meta->tcp_flags)) {
     __u32 bytes = skb->len - ETH_HLEN - meta->outer_bytes;
-    __u32 header_bytes = ip_header_bytes(meta->is_ipv6) + (is_of_tcp(meta) ? meta->tcp_bytes : sizeof(struct udphdr));
-    record->packets[from_backend] += segments_of(skb->gso_segs, skb->gso_size, bytes - header_bytes);
+    __u32 headers = ip_header_bytes(meta->is_ipv6) + (is_of_tcp(meta) ? meta->tcp_bytes : sizeof(struct udphdr));
+    record->packets[from_backend] += segments_of(skb->gso_segs, skb->gso_size, bytes > headers ? bytes - headers : 0);
     record->bytes[from_backend] += bytes;
     if (meta->acknowledged) record->acknowledged[from_backend] = meta->acknowledged;
     record->seen = bpf_ktime_get_coarse_ns() >> SEEN_SHIFT; // the coarse clock lags by a few ms
