@@ -10,7 +10,16 @@ import { inFolder } from "../site/plan.js";
 import { renewLan, systemNamed, SYSTEMS } from "./lan.js";
 import { install } from "./packages.js";
 import { STEPS } from "./readme.js";
-import { differencesFrom, expectNone, namesOf, otherService, type State, type StateName, STATES } from "./states.js";
+import {
+  differencesFrom,
+  expectNone,
+  namesOf,
+  otherMembers,
+  otherService,
+  type State,
+  type StateName,
+  STATES,
+} from "./states.js";
 import type { System } from "./system.js";
 
 const STATE_FILE = inFolder("state");
@@ -79,4 +88,9 @@ export async function buildSite(servers: readonly System[], initOptions = ""): P
 export async function untilServedBy(servers: readonly System[]): Promise<void> {
   const what = `a healthy site, and answers of ${namesOf(servers).join()}`;
   await until(what, async () => expectNone(await otherService(servers)));
+}
+
+/** A server stays listed as leaving until the Managers have cut it off, which is some seconds after `ananta leave`. */
+export async function untilListed(servers: readonly System[]): Promise<void> {
+  await until(`a site of ${namesOf(servers).join()}`, async () => expectNone(await otherMembers(servers)));
 }

@@ -4,7 +4,7 @@ import { type Check, defer, expect, measured } from "../../checks/check.js";
 import { DEADLINE_SECONDS, on, Program, sleep } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { VIP } from "../readme.js";
-import { given, leaves, tokenIn, untilServedBy } from "../sites.js";
+import { given, leaves, tokenIn, untilListed, untilServedBy } from "../sites.js";
 import { expectNone, leftFiles, otherMembers } from "../states.js";
 import type { System } from "../system.js";
 
@@ -56,6 +56,7 @@ export const refusedJoins: readonly Check[] = [
   refusedJoin("a used token", /used/, async () => {
     const token = await newToken("--uses 1");
     await WEB3.run(`${join(token)}; ananta leave`);
+    await untilListed([WEB1, WEB2]);
     return join(token);
   }),
   refusedJoin("a name that is taken", /web2/, async () => `${join(await newToken())} --name web2`),

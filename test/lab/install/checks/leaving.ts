@@ -4,7 +4,7 @@ import { sleep } from "../../site/commands.js";
 import { SYSTEMS, WEB1, WEB2, WEB3 } from "../lan.js";
 import { Load } from "../load.js";
 import { expectBareNetwork } from "../network-state.js";
-import { given, leaves, tokenIn, untilServedBy } from "../sites.js";
+import { given, leaves, tokenIn, untilListed, untilServedBy } from "../sites.js";
 import { expectNone, otherMembers } from "../states.js";
 
 /** Time in ms in which the processes of a booted server would have reached the Managers. */
@@ -23,7 +23,7 @@ export const leave: Check = {
     const ofNew = Object.keys(failures).filter((reason) => reason.startsWith("new"));
     expect(ofNew.length === 0, JSON.stringify(failures));
     await expectBareNetwork(WEB1);
-    expectNone(await otherMembers([WEB2, WEB3]));
+    await untilListed([WEB2, WEB3]);
     await WEB2.run("ananta pool remove web 10.0.0.11");
     await untilServedBy([WEB2, WEB3]);
     await WEB1.run(`ananta join ${WEB2.address} ${tokenIn(await WEB2.run("ananta token create"))}`);
