@@ -1,6 +1,7 @@
 /** `--soak`: steady change without faults. Nothing may grow in the second half. */
 import { appendFileSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { CLUSTER_TRANSFER_LEADERSHIP } from "../../../manager/api/methods.js";
 import type { ChaosSite } from "../chaos-site.js";
 import { finalViolations } from "../final-checks.js";
 import type { Options } from "../options.js";
@@ -8,14 +9,19 @@ import { RouteWatch } from "../promises/route-watch.js";
 import { brokenText, printViolations, type Result } from "../report.js";
 import { Workload, workloadObjects } from "../workload.js";
 import { amountText, MARGINS, type Measure, type Sample, type Trend, trendsOf } from "./growth.js";
+import { LeaderTurns } from "./leader-turns.js";
 import { sampleProcesses } from "./samples.js";
 import { BACKENDS_PER_VISIT, visitObjects, Visits } from "./visits.js";
 
 const REQUESTS_PER_SECOND_MIN = 50;
-/** Length in minutes of the shortest run whose first half fills all logs and caches. */
+/**
+ * Length in minutes of the shortest run whose first half fills the large logs and caches. The bounded lists of expired
+ * sessions and deleted names still grow, by about 0.1 MiB in a quarter of an hour.
+ */
 const JUDGED_MINUTES_MIN = 60;
 const SAMPLE_MS = 20_000;
 const PROGRESS_MS = 60_000;
+const TRANSFER_LIMITS = { deadlineMs: 5_000, hedgeMs: 5_000 };
 /** Time in ms between two grants to one DIP. With the operators and the visits, that gives about 65 requests/s. */
 const GRANT_INTERVAL_MS = 600;
 
@@ -52,6 +58,11 @@ export async function soak(chaos: ChaosSite, { minutes, seed, out }: Options, { 
   traffic.start();
 
   const [routes, visits] = [new RouteWatch(chaos), new Visits(site)];
+  const turns = new LeaderTurns(
+    site.plan.managers.map(({ nodeId }) => nodeId),
+    (nodeId) => site.api.any(CLUSTER_TRANSFER_LEADERSHIP, { nodeId }, TRANSFER_LIMITS),
+  );
+  const isJudged = minutes >= JUDGED_MINUTES_MIN;
   const fromMs = env.clock.nowMs();
   const untilMs = fromMs + minutes * 60_000;
   const visiting = visits.run(untilMs);
@@ -67,6 +78,8 @@ export async function soak(chaos: ChaosSite, { minutes, seed, out }: Options, { 
     });
     samples.push(...taken);
     appendFileSync(file, taken.map((sample) => `${JSON.stringify(sample)}\n`).join(""));
+    await turns.handOver(dueMs);
+    if (dueMs === (JUDGED_MINUTES_MIN / 2) * 60_000) problems.push(...turns.missed());
     if (dueMs % PROGRESS_MS > 0) continue;
     const failures = problems.length + visits.failures.length + chaos.promises.broken.length;
     say(`${perSecond()} requests/s, ${visits.count} visits, ${failures} failures; in all: ${totalsText(taken)}`);
@@ -75,7 +88,6 @@ export async function soak(chaos: ChaosSite, { minutes, seed, out }: Options, { 
   routes.stop();
   await Promise.all([visiting, workload.stop(), traffic.finish()]);
 
-  const isJudged = minutes >= JUDGED_MINUTES_MIN;
   const trends = trendsOf(samples);
   const grown = trends.filter(({ isFlat }) => isJudged && !isFlat);
   const { connections, broken: brokenConnections } = traffic.judge(chaos.history, chaos.work, workload.answeredMs);

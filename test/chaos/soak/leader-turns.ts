@@ -1,0 +1,37 @@
+/**
+ * Lets the Managers lead in turn. A Manager's heap is larger while it leads, and stays about 1.5 MiB larger after its
+ * first term. If only elections chose the leader, a Manager that wins one late in the run would seem to leak.
+ */
+import { AnantaError } from "../../../lib/core/errors.js";
+
+/** Length in ms of one turn. Each of five Managers then leads once in every quarter of an hour. */
+const TURN_MS = 180_000;
+
+export class LeaderTurns {
+  readonly #nodeIds: readonly number[];
+  readonly #transfer: (nodeId: number) => Promise<unknown>;
+  /** Managers that have not led yet, with the reason. */
+  readonly #waiting: Map<number, string>;
+
+  constructor(nodeIds: readonly number[], transfer: (nodeId: number) => Promise<unknown>) {
+    this.#nodeIds = nodeIds;
+    this.#transfer = transfer;
+    this.#waiting = new Map(nodeIds.map((nodeId) => [nodeId, "its turn has not come"]));
+  }
+
+  /** Makes the Manager whose turn it is the leader. A transfer may fail on a busy computer; the next call repeats it. */
+  async handOver(elapsedMs: number): Promise<void> {
+    const nodeId = this.#nodeIds[Math.floor(elapsedMs / TURN_MS) % this.#nodeIds.length]!; // in range
+    try {
+      await this.#transfer(nodeId);
+      this.#waiting.delete(nodeId);
+    } catch (caught) {
+      if (this.#waiting.has(nodeId)) this.#waiting.set(nodeId, AnantaError.from(caught).message);
+    }
+  }
+
+  /** One line for each Manager that has not led yet. */
+  missed(): readonly string[] {
+    return [...this.#waiting].map(([nodeId, reason]) => `manager-${nodeId} has not led: ${reason}`);
+  }
+}
