@@ -1,10 +1,11 @@
 /**
- * Lets the Managers lead in turn. A Manager's heap is larger while it leads, and stays about 1.5 MiB larger after its
- * first term. If only elections chose the leader, a Manager that wins one late in the run would seem to leak.
+ * Lets each Manager lead once at the start, and the last one for the rest of the run. A Manager's heap is larger while
+ * it leads, and stays about 1.5 MiB larger after its first term. If only elections chose the leader, a Manager that
+ * wins one late in the run would seem to leak, and a leak of the leader would be spread over five heaps.
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 
-/** Length in ms of one turn. Each of five Managers then leads once in every quarter of an hour. */
+/** Length in ms of each turn but the last. */
 const TURN_MS = 180_000;
 
 export class LeaderTurns {
@@ -21,7 +22,8 @@ export class LeaderTurns {
 
   /** Makes the Manager whose turn it is the leader. A transfer may fail on a busy computer; the next call repeats it. */
   async handOver(elapsedMs: number): Promise<void> {
-    const nodeId = this.#nodeIds[Math.floor(elapsedMs / TURN_MS) % this.#nodeIds.length]!; // in range
+    const turn = Math.min(Math.floor(elapsedMs / TURN_MS), this.#nodeIds.length - 1);
+    const nodeId = this.#nodeIds[turn]!; // in range
     try {
       await this.#transfer(nodeId);
       this.#waiting.delete(nodeId);

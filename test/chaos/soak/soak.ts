@@ -79,7 +79,7 @@ export async function soak(chaos: ChaosSite, { minutes, seed, out }: Options, { 
     samples.push(...taken);
     appendFileSync(file, taken.map((sample) => `${JSON.stringify(sample)}\n`).join(""));
     await turns.handOver(dueMs);
-    if (dueMs === (JUDGED_MINUTES_MIN / 2) * 60_000) problems.push(...turns.missed());
+    if (isJudged && dueMs === (JUDGED_MINUTES_MIN / 2) * 60_000) problems.push(...turns.missed());
     if (dueMs % PROGRESS_MS > 0) continue;
     const failures = problems.length + visits.failures.length + chaos.promises.broken.length;
     say(`${perSecond()} requests/s, ${visits.count} visits, ${failures} failures; in all: ${totalsText(taken)}`);
