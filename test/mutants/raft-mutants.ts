@@ -68,7 +68,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     find: "    voting: config.voting,",
     replace: `    voting: { kind: "full" },`,
     breaks: "a replica that has lost its term and vote never votes again",
-    killers: ["sim", "test/raft/storage-damage.test.ts"],
+    killers: ["test/raft/damaged-replica.test.ts", "sim"],
   },
   {
     name: "no-check-quorum",

@@ -206,7 +206,7 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
     replace:
       "return { ack: { clusterEpoch, index: Math.max(index, this.#appliedSomewhere), renewal: this.#lease.renew(nowMs) } };",
     breaks: "changes are acknowledged only after they are in force",
-    killers: ["sim", "test/mux/control/streams.test.ts"],
+    killers: ["test/mux/control/streams.test.ts", "sim"],
   },
   {
     name: "mux-counts-its-lease-from-the-answer",

@@ -267,6 +267,27 @@ describe("a MUX and its two replicas", () => {
     expect(new Set(renewals).size).toBe(renewals.length);
   });
 
+  it.for(["active", "standby"] as const)(
+    "does not acknowledge an index that it knows only from a heartbeat of the %s replica",
+    async (role) => {
+      const setup = await startMux("heard of");
+      const { world, cluster, mux } = setup;
+      await announces(setup);
+      const replica = setup.active();
+      const { index } = mux.status().inForce;
+      replica[role === "active" ? "projectsTo" : "appliedMax"] = index;
+      cluster.commit(put(snatItem(1, 200, 1)));
+      const before = replica.acks().length;
+      await world.runUntil(() => replica.acks().length >= before + 3, 1_000, "three renewals");
+      expect(
+        replica
+          .acks()
+          .slice(before)
+          .map((ack) => ack.index),
+      ).toEqual([index, index, index]);
+    },
+  );
+
   it("does not acknowledge what its tables cannot hold, and reports it", async () => {
     const setup = await startMux("full tables");
     const { world, cluster, mux } = setup;
