@@ -20,7 +20,7 @@ export class LeaderTurns {
     this.#waiting = new Map(nodeIds.map((nodeId) => [nodeId, "its turn has not come"]));
   }
 
-  /** Makes the Manager whose turn it is the leader. A transfer may fail on a busy computer; the next call repeats it. */
+  /** Makes the Manager whose turn it is the leader. If that fails, as on a busy computer, the next call retries. */
   async handOver(elapsedMs: number): Promise<void> {
     const turn = Math.min(Math.floor(elapsedMs / TURN_MS), this.#nodeIds.length - 1);
     const nodeId = this.#nodeIds[turn]!; // in range
