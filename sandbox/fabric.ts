@@ -34,7 +34,6 @@ export interface FabricCounters {
   readonly badPackets: ReadonlyMap<string, number>;
   readonly misdelivered: number;
   readonly retransmissions: number;
-  readonly packets: number;
 }
 
 interface Ticking {
@@ -142,14 +141,12 @@ export class Fabric {
     const badPackets = new Map<string, number>();
     let misdelivered = 0;
     let retransmissions = 0;
-    let packets = 0;
     for (const { counters } of this.#endpoints) {
       for (const [reason, count] of counters.bad) badPackets.set(reason, (badPackets.get(reason) ?? 0) + count);
       misdelivered += counters.misdelivered;
       retransmissions += counters.retransmissions;
-      packets += counters.packetsIn;
     }
-    return { badPackets, misdelivered, retransmissions, packets };
+    return { badPackets, misdelivered, retransmissions };
   }
 
   stop(): void {

@@ -43,7 +43,6 @@ export function grantRanges(
 }
 
 interface Choice {
-  readonly vip: OutboundVip;
   readonly space: PortSpace;
   /** Maximum number of ranges that the DIP may get here, at least 1. */
   readonly most: number;
@@ -76,7 +75,7 @@ function choose(
     );
     const most = Math.min(inStock, roomIn(room, space, dip));
     hasStock ||= inStock > 0;
-    if (most > 0) best = { vip, space, most };
+    if (most > 0) best = { space, most };
   }
   return best ?? (hasStock ? "table" : "ports");
 }

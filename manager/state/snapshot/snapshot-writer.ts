@@ -6,7 +6,6 @@
  *
  * Derived data is not written: indexes, bitmaps, counts, excluded ranges, projections.
  */
-import type { LogIndex } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
 import type { Reading } from "./before-images.js";
 import type { ActiveRecord, ActiveTable } from "../active-table.js";
@@ -47,13 +46,11 @@ const STEP_BYTES = 32 * 1024;
 
 /** A state that is being written. Call `end` also if the rest is not needed. */
 export class StateCapture {
-  readonly appliedIndex: LogIndex;
   readonly #reading: Reading;
   readonly #lines: Iterable<Line | ObjectLine>;
   readonly #featureLevel: number;
 
   constructor(state: State) {
-    this.appliedIndex = state.appliedIndex;
     this.#featureLevel = state.featureLevel;
     this.#reading = state.images.begin();
     this.#lines = linesOf(state, this.#reading);
