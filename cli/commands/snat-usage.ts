@@ -15,7 +15,7 @@ import { EXIT, UsageError, type ExitCode } from "../terminal/exit-codes.js";
 import { isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 
-interface UsageOptions {
+export interface UsageOptions {
   readonly output: Format;
   readonly vip?: string;
   readonly dip?: string;

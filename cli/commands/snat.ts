@@ -2,27 +2,21 @@
 import { Command } from "commander";
 import { API_VERSION } from "../../lib/objects/kinds.js";
 import { parseIpAddress } from "../../lib/core/address.js";
+import { PORTS_PER_RANGE } from "../../lib/core/ports.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { snat } from "../../lib/client/methods.js";
 import { protocolText } from "../objects/object-columns.js";
-import { formatOption, isStructured, listDocument, serialize, type Document, type Format } from "../terminal/output.js";
+import { formatOption, isStructured, listDocument, serialize, type Document } from "../terminal/output.js";
 import { snatReportCommands } from "./snat-reports.js";
+import type { UsageOptions } from "./snat-usage.js";
 import type { Cell } from "../terminal/table.js";
 import { STALE, reportAge } from "../reading.js";
 import { vipAddressOf } from "../objects/vip-address.js";
 import { blockOf } from "../../lib/client/message-parts.js";
 
-const PORTS_PER_RANGE = 8;
-
-interface SnatOptions {
-  readonly output: Format;
-  readonly vip?: string;
-  readonly dip?: string;
-  readonly tenant?: string;
-  readonly stale?: boolean;
-}
+type SnatOptions = Omit<UsageOptions, "by">;
 
 export function snatCommand(context: Context): Command {
   const snat = new Command("snat").description("source-NAT ports");

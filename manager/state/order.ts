@@ -26,6 +26,9 @@ export function byAddress(a: IpAddress, b: IpAddress): number {
   return byText(a, b);
 }
 
+type Space = { readonly vip: IpAddress; readonly protocol: number };
+export const bySpace = (a: Space, b: Space): number => byAddress(a.vip, b.vip) || a.protocol - b.protocol;
+
 /** Sorts like `byAddress`, but parses each address only once. */
 export function inOrderOfAddress(addresses: Iterable<IpAddress>): readonly IpAddress[] {
   const read = Array.from(addresses, (address) => ({ address, ipv4: parseIpv4(address) }));

@@ -3,6 +3,7 @@
  * configuration. It uses the replicated state, and the same hash, table and order of look-ups as every MUX.
  */
 import type { DipId } from "../../../lib/core/brands.js";
+import { PORTS_PER_RANGE } from "../../../lib/core/ports.js";
 import {
   DISTRIBUTION_FIVE_TUPLE,
   type Distribution,
@@ -32,6 +33,7 @@ import { protocolsOf, type VipRule } from "../../../lib/objects/vip.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isPool, isVip } from "../../state/vip-map.js";
 import { natTarget } from "./served-ports.js";
+import { protocolName } from "../../state/snat/port-ranges.js";
 
 export interface FlowTuple extends FiveTuple {
   readonly protocol: 6 | 17;
@@ -50,8 +52,6 @@ export interface FlowDecision {
   /** Present if a MUX may choose another member, by load, affinity or other state that only MUXes have. */
   readonly isDispatched?: true;
 }
-
-const PORTS_PER_RANGE = 8;
 
 /** Builds the port look-up tables of one VIP. A rule is identified by its index in `rules`. */
 function portTables(
@@ -96,7 +96,7 @@ export function decideFlow(state: StateMachine, flow: FlowTuple): FlowDecision {
 
   const rules = items.filter((item) => item.kind === "rule");
   const owner = ownerOfPort(portTables(state, vip, items, rules), shown.vipId, flow.protocol, flow.destinationPort);
-  const portText = `${protocolText(flow.protocol)} port ${flow.destinationPort}`;
+  const portText = `${protocolName(flow.protocol)} port ${flow.destinationPort}`;
   if (kindOf(owner) === EXACT_RULE) return byRule(rules[targetOf(owner)]!); // the target indexes `rules`
   step("rule", `none has ${portText}`);
   const dipId = targetOf(owner) as DipId;
@@ -168,7 +168,6 @@ const obstaclesOf = ({ redispatch, slowStartSeconds }: Dispatch, hasLimits: bool
 ];
 
 const nameOf = ({ ref }: Pick<AnyStoredObject, "ref">): string => `${ref.tenant}/${ref.name}`;
-const protocolText = (protocol: 6 | 17): string => (protocol === 6 ? "tcp" : "udp");
 /** Hash in the format of the MUXes. */
 const hashText = (hash: number): string => `0x${hash.toString(16).padStart(8, "0")}`;
 

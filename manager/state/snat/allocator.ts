@@ -14,7 +14,7 @@
 import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { addMember, deleteMember } from "../../../lib/core/maps.js";
 import { BeforeImages } from "../snapshot/before-images.js";
-import { byAddress, inOrderOfAddress } from "../order.js";
+import { bySpace, inOrderOfAddress } from "../order.js";
 import type { VipLending } from "./outbound-index.js";
 import { FIRST_RANGE, RANGES_PER_SPACE, SNAT_PROTOCOLS, type SnatProtocol, type RangeBlock } from "./port-ranges.js";
 import { PortSpace, type Quarantine } from "./port-space.js";
@@ -326,5 +326,3 @@ const nextPowerOfTwo = (count: number): number => (count <= 1 ? 1 : 1 << (32 - M
 
 const isEmpty = (space: PortSpace | null): boolean =>
   space !== null && space.ownedCount === 0 && space.quarantinedCount === 0;
-
-const bySpace = (a: PortSpace, b: PortSpace): number => byAddress(a.vip, b.vip) || a.protocol - b.protocol;

@@ -13,7 +13,7 @@
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { entryOf } from "../../../lib/core/maps.js";
-import { byAddress, byNumber } from "../order.js";
+import { byNumber, bySpace } from "../order.js";
 import type { SnatProtocol } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
 
@@ -162,5 +162,4 @@ const name = ({ vip, protocol }: SnatSpaceName, range: number): string => `${vip
 
 const NO_SURPLUS: readonly SurplusRecall[] = [];
 
-const bySpace = (a: SnatSpaceName, b: SnatSpaceName): number => byAddress(a.vip, b.vip) || a.protocol - b.protocol;
 const byPlace = (a: Recall, b: Recall): number => bySpace(a, b) || a.range - b.range;

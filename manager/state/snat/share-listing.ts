@@ -1,7 +1,7 @@
 /** Lists the DIPs that may own or own SNAT ports: one row per DIP at a VIP and protocol, in pages. For display. */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import type { DipRecord } from "../dip-table.js";
-import { byAddress } from "../order.js";
+import { byAddress, bySpace } from "../order.js";
 import { SNAT_PROTOCOLS } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
 import type { ShareFilter, SharePage, SnatShare, SnatSpace } from "../state-machine.js";
@@ -18,7 +18,7 @@ const PAGE_SPACES = 64;
  */
 export function sharePage(state: State, filter: ShareFilter, after: SnatSpace | null): SharePage {
   const shares: SnatShare[] = [];
-  const spaces = spacesToShare(state, filter).filter((space) => after === null || compare(space, after) > 0);
+  const spaces = spacesToShare(state, filter).filter((space) => after === null || bySpace(space, after) > 0);
   for (const [at, space] of spaces.entries()) {
     for (const share of sharesOf(state, space, filter)) shares.push(share);
     const isFull = shares.length >= PAGE_SHARES || at + 1 === PAGE_SPACES;
@@ -26,8 +26,6 @@ export function sharePage(state: State, filter: ShareFilter, after: SnatSpace | 
   }
   return { shares, end: null };
 }
-
-const compare = (a: SnatSpace, b: SnatSpace): number => byAddress(a.vip, b.vip) || a.protocol - b.protocol;
 
 /** Spaces of VIPs with `outbound`, and spaces with owned ports. */
 function spacesToShare(state: State, { vip: wanted }: ShareFilter): readonly SnatSpace[] {
