@@ -4,6 +4,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { z } from "zod";
+import { orNull } from "../../lib/core/errors.js";
 import { localityOf } from "../../lib/tls/ca.js";
 import { nameOf } from "../../lib/tls/certificates.js";
 import type { PeerRule } from "../../lib/tls/peer-rule.js";
@@ -13,11 +14,7 @@ export const TRUST_MAP = "ananta-trust";
 export const SIGNED_BY = "ananta/signed-by";
 
 function isCertificate(pem: string): boolean {
-  try {
-    return new X509Certificate(pem).ca;
-  } catch {
-    return false;
-  }
+  return orNull(() => new X509Certificate(pem).ca) ?? false;
 }
 
 const trustData = z.object({

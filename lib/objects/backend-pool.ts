@@ -2,6 +2,7 @@
 import { LEVEL_OF } from "../core/feature-level.js";
 import { LEASE_MAX_MS, LEASE_MS } from "../core/lease-time.js";
 import { IDENTITY_LENGTH_MAX, BACKEND_TEXT } from "../core/backend.js";
+import { entryOf } from "../core/maps.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
   address,
@@ -253,9 +254,7 @@ const agentlessOf = new WeakMap<BackendPoolSpec, readonly PoolMember[]>();
 
 /** Cached, because it is needed for every rule that names the pool. */
 export function agentlessMembers(pool: BackendPoolSpec): readonly PoolMember[] {
-  let found = agentlessOf.get(pool);
-  if (found === undefined) agentlessOf.set(pool, (found = pool.members.filter(({ agentless }) => agentless)));
-  return found;
+  return entryOf(agentlessOf, pool, () => pool.members.filter(({ agentless }) => agentless));
 }
 
 /** Number of members for which hash tables and guaranteed SNAT ports are sized. */

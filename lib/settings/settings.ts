@@ -5,7 +5,7 @@
 import { readFileSync, statSync } from "node:fs";
 import { isIP } from "node:net";
 import { z } from "zod";
-import { AnantaError } from "../core/errors.js";
+import { AnantaError, orNull } from "../core/errors.js";
 import { decodeFileText } from "../core/file-text.js";
 import { scanJson } from "../core/json-text.js";
 import { nearest } from "../core/nearest.js";
@@ -23,11 +23,7 @@ export const ipPort = z
 
 function hostOf(address: string): string | null {
   if (/\s/.test(address)) return null;
-  try {
-    return parseHostPort(address).host;
-  } catch {
-    return null;
-  }
+  return orNull(() => parseHostPort(address).host);
 }
 
 const DERIVED_DEFAULTS = new WeakMap<z.core.$ZodType, string>();

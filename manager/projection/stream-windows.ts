@@ -15,6 +15,7 @@
  *      the number of open requests would not limit their rate.
  * (W5) A window at its initial size without requests has no state.
  */
+import { entryOf } from "../../lib/core/maps.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { TenantLoad, TenantTurns, TurnTaker } from "./tenant-turns.js";
 
@@ -76,9 +77,7 @@ export class StreamWindows<Request> {
   }
 
   #windowOf(tenant: string): TenantWindow<Request> {
-    let window = this.#windows.get(tenant);
-    if (window === undefined) this.#windows.set(tenant, (window = new TenantWindow(this.#context, tenant)));
-    return window;
+    return entryOf(this.#windows, tenant, () => new TenantWindow(this.#context, tenant));
   }
 }
 

@@ -8,6 +8,7 @@
  */
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
+import { entryOf } from "../../lib/core/maps.js";
 import type { TcpApplication, TcpHandle, UdpApplication } from "./endpoint.js";
 
 export interface Answer {
@@ -52,9 +53,7 @@ export class IdentityServer implements TcpApplication {
   readonly #readers = new Map<TcpHandle, LineReader>();
 
   received(connection: TcpHandle, payload: Uint8Array): void {
-    const reader = this.#readers.get(connection) ?? new LineReader();
-    this.#readers.set(connection, reader);
-    const requests = reader.push(payload);
+    const requests = entryOf(this.#readers, connection, () => new LineReader()).push(payload);
     if (requests === null) {
       connection.abort();
       return;

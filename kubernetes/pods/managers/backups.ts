@@ -1,6 +1,7 @@
 /** The site's last snapshot, compressed, in Secrets. A backup is deleted only when a newer one is complete. */
 import { randomBytes } from "node:crypto";
 import { z } from "zod";
+import { orNull } from "../../../lib/core/errors.js";
 import { labelsOf, type Namespace, type WithData } from "../namespace.js";
 
 /** Maximum size of the part of a backup in one Secret. Kubernetes limits a Secret to 1 MiB. */
@@ -35,11 +36,7 @@ const secretsOf = ({ name, partCount }: Facts): readonly string[] =>
   Array.from({ length: partCount }, (_, part) => `${name}-${String(part).padStart(3, "0")}`);
 
 function factsOf({ metadata }: WithData): Facts | null {
-  try {
-    return facts.parse(JSON.parse(metadata.annotations?.[FACTS] ?? ""));
-  } catch {
-    return null;
-  }
+  return orNull(() => facts.parse(JSON.parse(metadata.annotations?.[FACTS] ?? "")));
 }
 
 const isComplete = (backup: Facts, secrets: readonly WithData[]): boolean =>

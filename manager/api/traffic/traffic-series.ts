@@ -5,6 +5,7 @@
  * longer than the followers wait for a heartbeat.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { BoundedSeries, type Series } from "../../bounded-series.js";
 import { inSlices, resultInSlices } from "../../slices.js";
@@ -176,10 +177,8 @@ function add(sum: Flows, { open, counts }: Flows): void {
 }
 
 function flowsIn(all: ByMember, service: number, dipId: DipId): Flows {
-  const members = all.get(service) ?? new Map<DipId, Flows>();
-  const flows = members.get(dipId) ?? noFlows();
-  all.set(service, members.set(dipId, flows));
-  return flows;
+  const members = entryOf(all, service, () => new Map());
+  return entryOf(members, dipId, noFlows);
 }
 
 /** Increase of a counter that may have begun again at 0. */

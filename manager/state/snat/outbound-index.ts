@@ -5,6 +5,7 @@
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import { groupKey } from "../../../lib/core/destinations.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import { type DipRecord, type DipTable, poolsNaming } from "../dip-table.js";
 import type { VipOutbound } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE } from "./port-ranges.js";
@@ -42,9 +43,7 @@ type OutboundExtras = VipOutbound & { readonly minPorts?: number; readonly selec
 const keys = new WeakMap<VipOutbound, string>();
 
 function keyOf(outbound: VipOutbound): string {
-  let key = keys.get(outbound);
-  if (key === undefined) keys.set(outbound, (key = groupKey(outbound)));
-  return key;
+  return entryOf(keys, outbound, () => groupKey(outbound));
 }
 
 export class OutboundIndex {

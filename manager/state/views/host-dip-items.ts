@@ -10,6 +10,7 @@ import type {
   HostRecallItem,
 } from "../../../lib/dataplane/host-items.js";
 import { groupBy } from "../../../lib/core/group-by.js";
+import { entryOf } from "../../../lib/core/maps.js";
 import { given } from "../../../lib/core/present.js";
 import { isRange, lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -170,10 +171,8 @@ function recallItems({ objects, snat }: ItemSources, dip: DipRecord): readonly H
     const object = objects.vipAt(vip);
     // cannot happen: only the rules of an existing VIP need ranges, and DIPs wait only for ports of one
     if (object === null) return null;
-    const key = `${vip}/${protocol}`;
-    const row = rows.get(key) ?? { item: { vip, protocol, vipId: object.vipId }, ranges: [], surplus: 0 };
-    rows.set(key, row);
-    return row;
+    const item = { vip, protocol, vipId: object.vipId };
+    return entryOf(rows, `${vip}/${protocol}`, () => ({ item, ranges: [], surplus: 0 }));
   };
   for (const recall of snat.recalls.ofDip(dip.dipId)) rowOf(recall)?.ranges.push(recall.range);
   for (const recall of snat.recalls.surplusOfDip(dip.dipId)) {
