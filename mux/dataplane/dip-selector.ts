@@ -199,6 +199,10 @@ export class DipSelector {
     if (entry !== NOT_FOUND && !isFirst) {
       const ofReset = isTcp ? this.#handshakes.memberOfReset(entry, header, this.#sequence(batch)) : NOT_FOUND;
       if (ofReset !== NOT_FOUND) return members.dipSlot[ofReset]!; // a valid member
+      if (isTcp && (tcpFlags & TCP_RST) !== 0 && rules.counts(rule) && this.#handshakes.isValid(entry)) {
+        const isLate = synCache.isLateReset(this.#tableHash(vipId, ports), this.#sequence(batch), flows.member(entry));
+        if (isLate) return this.#byEntry(entry);
+      }
       if (isTcp && this.#handshakes.concerns(entry, tcpFlags))
         this.#handshakes.follow(entry, header, this.#sequence(batch), now);
       const member = flows.member(entry);
@@ -251,6 +255,7 @@ export class DipSelector {
     if (isInFlood && !this.#isDispatched(member, rule, slotHash) && this.#needsNoEntry(rule, vipId)) return dipSlot;
     const generation = members.generation(member, protocol);
     const former = entry;
+    const reopens = entry !== NOT_FOUND && flows.has(entry, CLOSED);
     if (entry === NOT_FOUND) {
       const idleClass = rules.idleClasses[rule]!;
       entry = flows.insert(hash, header, vipId, ports, protocol, member, generation, idleClass, now);
@@ -262,18 +267,18 @@ export class DipSelector {
     }
     if (isFirst && entry !== NOT_FOUND) this.#handshakes.keep(entry, hash, rules.idleClasses[rule]!);
     if (isFirst && rules.counts(rule)) {
-      const isRival = former !== NOT_FOUND && flows.isLive(former) && flows.member(former) !== member;
-      synCache.begin(this.#tableHash(vipId, ports), this.#sequence(batch), member, generation, isRival);
+      const moves = former !== NOT_FOUND && flows.isLive(former) && flows.member(former) !== member;
+      synCache.begin(this.#tableHash(vipId, ports), this.#sequence(batch), member, generation, moves, reopens);
     }
     this.countedEntry = entry;
     return dipSlot;
   }
 
-  /** Restores a closed flow's successor from the SYN cache, in case the kernel's report of that SYN was lost. */
+  /** Restores a closed flow's successor from the SYN cache, if its report was lost or a flood has evicted it. */
   #recoverSuccessor(entry: number, vipId: number, ports: number, now: number): void {
     const flows = this.#flows;
-    if (flows.has(entry, HAS_SUCCESSOR)) return;
-    const rival = this.#tables.synCache.takeRival(this.#tableHash(vipId, ports), flows.member(entry));
+    if (flows.has(entry, HAS_SUCCESSOR) && flows.successorOf(entry, this.#header) !== NOT_FOUND) return;
+    const rival = this.#tables.synCache.rival(this.#tableHash(vipId, ports), flows.member(entry));
     if (rival !== null && this.#tables.members.isValid(rival.member, rival.generation, PROTOCOL_TCP))
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }

@@ -271,6 +271,45 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     },
   );
 
+  /** Returns ports whose connections have an entry, and are closed. */
+  function closedPorts(): readonly number[] {
+    const ports = numbers(200, 40_000);
+    for (const port of ports) handshake(port, 1);
+    bench.elapse(100);
+    for (const port of ports) dipOf(segment(port, "FA", 2));
+    bench.elapse(100);
+    return ports;
+  }
+
+  describe.each([
+    ["program", dipOf],
+    ["pipeline", (packet: Uint8Array) => bench.send(packet)[0]?.[DIP_AT]],
+  ])("if the %s gets a late reset of the former connection", (_, send) => {
+    const sendAll = (ports: readonly number[], flags: string, sequence: number) =>
+      ports.map((port) => send(segment(port, flags, sequence)));
+
+    it.each(["before", "after"])("%s the ACK, among many SYNs, a copy of the SYN follows the first", (when) => {
+      begin();
+      const ports = closedPorts().toReversed();
+      const first = sendAll(ports, "S", 1_000_000);
+      flood(20_000);
+      if (when === "after") sendAll(ports, "A", 1_000_001);
+      sendAll(ports, "R", 3);
+      flood(30_000);
+      expect(sendAll(ports.toReversed(), "S", 1_000_000).toReversed()).toEqual(first);
+    });
+
+    it("after other SYNs have filled the flow table, the ACK follows the SYN", () => {
+      begin();
+      const ports = closedPorts().toReversed();
+      const ofSyns = sendAll(ports, "S", 1_000_000);
+      bench.elapse(100);
+      for (const port of numbers(bench.program.sizes.flows, 1_024)) bench.send(segment(port, "S"));
+      sendAll(ports, "R", 3);
+      expect(sendAll(ports, "A", 1_000_001)).toEqual(ofSyns);
+    });
+  });
+
   it("sends a SYN that is repeated just after the flood to the member of its first copy", () => {
     begin();
     flood();

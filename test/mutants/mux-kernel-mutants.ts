@@ -99,8 +99,8 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: FLOODS,
   }),
   inProgram("lets-flood-displace-rival", "mux-dispatch.h", {
-    find: "if (!is_kept) *cached = syn;",
-    replace: "if (!is_kept || syn.member < ~0u) *cached = syn;",
+    find: "if (moves || !is_other_rival(cached, syn.table_hash)) *cached = syn;",
+    replace: "if (moves || syn.member < ~0u) *cached = syn;",
     breaks: "a client that uses its port again is served among many SYNs",
     killers: FLOODS,
   }),

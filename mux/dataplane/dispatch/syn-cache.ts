@@ -7,9 +7,9 @@
  * The table never grows: a SYN evicts the record at its index. The end of an evicted connection is not counted here;
  * the next report of its host corrects the count.
  *
- * A *rival* is a handshake whose five-tuple has a flow entry for another member. During a flood its record may be the
- * only state of that handshake, so for 5 to 10 s only another rival evicts it. A SYN that would become that other
- * rival stays at the member of its flow entry instead, if that member is ready.
+ * A *rival* is a handshake whose five-tuple has a flow entry that is closed, or names another member. Among many SYNs
+ * its record may be its only state, so for 5 to 10 s only a SYN that moves a flow evicts it. Such a SYN stays at the
+ * member of its flow entry instead, if that member is ready.
  */
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -57,28 +57,36 @@ export class SynCache {
     return hasRival && words[at + RECORD.table_hash] !== tableHash;
   }
 
-  /** Records and counts a SYN that goes to the member. */
-  begin(tableHash: number, sequence: number, member: number, generation: number, isRival: boolean): void {
+  /** True if a reset belongs to an earlier connection than the one that is recorded at the member. */
+  isLateReset(tableHash: number, sequence: number, member: number): boolean {
+    const words = this.#words;
+    const at = this.#find(tableHash);
+    if (at === NOT_FOUND || words[at + RECORD.member] !== member) return false;
+    const distanceMax = words[at + RECORD.stage] === HALF_OPEN ? FIRST_BYTES_MAX : 2 ** 31;
+    return (sequence - words[at + RECORD.sequence]!) >>> 0 > distanceMax;
+  }
+
+  /** Records and counts a SYN to the member. Its flow entry names another member if `moves`, is closed if `reopens`. */
+  begin(tableHash: number, sequence: number, member: number, generation: number, moves = false, reopens = false): void {
     if (this.memberOfCopy(tableHash, sequence) === member) return;
     const words = this.#words;
     const at = (tableHash & (RECORDS - 1)) * RECORD.words;
     this.#loads.begun(member);
-    if (!isRival && this.hasOtherRival(tableHash)) return;
+    if (!moves && this.hasOtherRival(tableHash)) return;
     words[at + RECORD.table_hash] = tableHash;
     words[at + RECORD.sequence] = sequence;
     words[at + RECORD.member] = member;
     words[at + RECORD.generation] = generation;
     words[at + RECORD.stage] = HALF_OPEN;
-    words[at + RECORD.is_rival] = Number(isRival);
+    words[at + RECORD.is_rival] = Number(moves || reopens);
   }
 
-  /** Returns the flow's half-open rival unless it is at `member`, else null. Clears its rival mark. */
-  takeRival(tableHash: number, member: number): Rival | null {
+  /** Returns the flow's half-open rival unless it is at `member`, else null. */
+  rival(tableHash: number, member: number): Rival | null {
     const words = this.#words;
     const at = this.#find(tableHash);
     if (at === NOT_FOUND || words[at + RECORD.stage] !== HALF_OPEN || words[at + RECORD.is_rival] === 0) return null;
     if (words[at + RECORD.member] === member) return null;
-    words[at + RECORD.is_rival] = 0;
     const word = (field: number): number => words[at + field]!;
     return { member: word(RECORD.member), generation: word(RECORD.generation), sequence: word(RECORD.sequence) };
   }

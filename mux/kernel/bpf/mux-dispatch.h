@@ -143,15 +143,21 @@ static __always_inline void decrease(__u32 *count) {
   if (before) *count = before - 1;
 }
 
-// Counts and caches a forwarded SYN. Only another rival evicts a half-open entry with `is_rival`.
-static __always_inline void count_syn(struct cached_syn syn) {
+// Counts and caches a forwarded SYN. `moves`: it may evict a half-open entry with `is_rival`.
+static __always_inline void count_syn(struct cached_syn syn, bool moves) {
   struct cached_syn *cached = cached_syn_at(syn.table_hash);
   struct load *load = load_of(syn.member);
   if (!cached || !load || member_of_copy(syn.table_hash, syn.sequence) == syn.member) return;
-  bool is_kept = is_other_rival(cached, syn.table_hash) && !syn.is_rival;
-  if (!is_kept) *cached = syn;
+  if (moves || !is_other_rival(cached, syn.table_hash)) *cached = syn;
   load->begun++;
   load->half_open++;
+}
+
+// True for a reset that belongs to an earlier connection than the one that the SYN cache has at this member.
+static __always_inline bool is_late_reset(const struct flow *flow, __u32 member) {
+  const struct cached_syn *cached = flow->tcp_flags & TCP_RST ? find_cached_syn(flow->table_hash) : 0;
+  if (!cached || cached->member != member) return false;
+  return flow->sequence - cached->sequence > (cached->stage == HALF_OPEN ? FIRST_BYTES_MAX : 1u << 31);
 }
 
 // Updates the counts for a segment other than a SYN. A late segment of an earlier connection completes no handshake.

@@ -53,8 +53,9 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
 }
 
 // Clears the closed flag when a SYN goes to a closed flow's member. The pipeline clears and sets CLOSED too, but it may
-// be late, and a report may be lost.
-static __always_inline void mark_reopened(const struct flow *flow, struct flow_entry *entry, struct binding binding) {
+// be late, and a report may be lost. Returns true if the flow was closed.
+static __always_inline bool mark_reopened(const struct flow *flow, struct flow_entry *entry, struct binding binding) {
+  bool has_closed_entry = entry && entry->member & CLOSED;
   if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
     __sync_fetch_and_and(&entry->member, ~CLOSED);
   struct pending_flow pending = {};
@@ -63,13 +64,15 @@ static __always_inline void mark_reopened(const struct flow *flow, struct flow_e
   bool has_moved = binding_of(&pending).member != binding.member;
   if (is_closed || (pending.member & IS_RETURNED && has_moved))
     store_pending(flow, binding, has_moved ? 0 : pending.member & IS_RETURNED);
+  return has_closed_entry || is_closed;
 }
 
-// Counts a packet of a rule with least connections. `is_rival`: see `struct cached_syn`.
-__noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation, __u32 is_rival) {
+// Counts a packet of a rule with least connections. `moves`: the flow's entry names another member.
+__noinline int count_connection(const struct flow *flow, __u32 member, __u32 generation, __u32 moves, __u32 reopens) {
   if (!flow) return 0;
+  bool is_rival = moves || reopens;
   if (begins_handshake(flow))
-    count_syn((struct cached_syn){flow->table_hash, flow->sequence, member, generation, HALF_OPEN, is_rival});
+    count_syn((struct cached_syn){flow->table_hash, flow->sequence, member, generation, HALF_OPEN, is_rival}, moves);
   else
     count_segment(flow, member);
   return 0;
@@ -78,13 +81,13 @@ __noinline int count_connection(const struct flow *flow, __u32 member, __u32 gen
 // Updates the flow's state by the packet's role, and reports it. Returns true for a pending flow's second packet.
 __noinline int store_and_report(const struct flow *flow, enum role role, __u32 member, __u32 generation,
                                 __u32 is_alone) {
-  if (!flow) return false;
+  if (!flow || (has_flag(flow, COUNTS) && is_late_reset(flow, member))) return false;
   struct binding binding = {member, generation};
   struct flow_entry *entry = role == REOPENS || role == RETURNS || is_last(flow) ? entry_of(flow) : 0;
+  bool reopens = role == REOPENS && mark_reopened(flow, entry, binding);
   if (has_flag(flow, COUNTS))
-    count_connection(flow, member, generation, entry && (entry->member & MEMBER_BITS) != member);
+    count_connection(flow, member, generation, entry && (entry->member & MEMBER_BITS) != member, reopens);
   if (role == BEGINS || role == RETURNS) store_pending(flow, binding, role == RETURNS ? IS_RETURNED : 0);
-  if (role == REOPENS) mark_reopened(flow, entry, binding);
   if (role < CONTINUES) {
     if (flow->protocol == IPPROTO_TCP) report(flow, binding, BEGUN, false); // a SYN renews no idle timeout
     return false;
