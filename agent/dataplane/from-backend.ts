@@ -96,6 +96,7 @@ export class FromBackend {
     if (fault !== NO_FAULT && fault !== FAULT.unsupported_protocol) return fault;
     if (isIcmp(inner) && !isEcho(inner)) return this.#icmp(packet, nowMs, out);
     const { sourcePort, destinationPort, protocol } = inner;
+    if (!isCarried) this.#stages.unlogged.fromBackend(packet, nowMs);
     packet.entry = nat.findInside(source, destination, sourcePort, destinationPort, protocol, packet.slot);
     if (packet.entry === NOT_FOUND && (reserved.isHealthCheck(destination) || this.#parts.sources.isForCheck(packet)))
       return this.#toHost(packet, out);

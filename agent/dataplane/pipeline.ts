@@ -55,6 +55,7 @@ import { Outbound } from "./snat/outbound.js";
 import { StickyClients } from "./flows/sticky-clients.js";
 import { PinnedFlowReporter } from "./flows/pinned-flows.js";
 import { Tracker } from "./offload/tracker.js";
+import { UnloggedConnections } from "./offload/unlogged-connections.js";
 import { DONE, HELD, isDrop, type Verdict } from "./verdict.js";
 import { PacketSender } from "./packet-sender.js";
 
@@ -63,8 +64,6 @@ const SENT_PER_PACKET = 2;
 /** Maximum number of entries that expire in one tick. */
 const EXPIRE_MAX = 4_096;
 const TRIM_MS = 10_000;
-/** Minimum interval in ms between scans for kernel connections without a NAT entry. A scan takes up to 50 ms. */
-const ADOPT_MS = 500;
 
 export interface HostPipelineOptions {
   readonly layout: HostLayout;
@@ -92,10 +91,10 @@ export class HostPipeline {
   readonly #fromWire: FromWire;
   readonly #fromBackend: FromBackend;
   readonly #inherited: InheritedFlows;
+  readonly #unlogged: UnloggedConnections;
   /** Generation of the tables when waiting packets were last tried. */
   #generation = 0;
   #trimAtMs = 0;
-  #adoptAtMs = 0;
 
   constructor(parts: HostParts, { layout, hashKey, holdMs }: HostPipelineOptions) {
     this.#parts = parts;
@@ -130,6 +129,7 @@ export class HostPipeline {
     this.#outbound = outbound;
     const inbound = new InboundEntries(parts, life.unknown, choice);
     const { fastpath, chance, orphaned, pinned, claims } = this;
+    this.#unlogged = new UnloggedConnections(parts, { life, pinned, sticky, inherited: this.#inherited });
     const stages = {
       sender,
       life,
@@ -143,6 +143,7 @@ export class HostPipeline {
       chance,
       claims,
       sticky,
+      unlogged: this.#unlogged,
     };
     this.#fromBackend = new FromBackend(parts, stages);
     this.#fromWire = new FromWire(parts, { ...stages, orphaned, pinned }, this.#fromBackend);
@@ -204,7 +205,7 @@ export class HostPipeline {
     this.#inherited.addSessions(this.#parts.kernelSnat.takeFormer(), nowMs);
     this.#parts.answers.tick(nowMs, out);
     this.#avoidDownMembers(nowMs);
-    this.#adoptConnections(nowMs);
+    this.#unlogged.tick(nowMs);
     this.#parts.rules.tick(nowMs);
     offload.tick(nowMs);
     this.#parts.sources.tick(nowMs);
@@ -234,22 +235,6 @@ export class HostPipeline {
     this.#life.tick(nowMs, out);
     this.#parts.kernelSnat.tick(nowMs, this.#circumstances(nowMs));
     if (nowMs >= this.#trimAtMs) this.#trim(nowMs);
-  }
-
-  /** Creates NAT entries for connections that the kernel did not log, once its log has room again. */
-  #adoptConnections(nowMs: number): void {
-    const { offload, nat, tables } = this.#parts;
-    if (nowMs < this.#adoptAtMs || tables.count("dip") === 0 || !nat.hasInboundRoom) return;
-    const flows = offload.takeUnlogged();
-    if (flows === null) return;
-    this.#adoptAtMs = nowMs + ADOPT_MS;
-    for (const flow of flows) {
-      const entry = this.#inherited.adoptConnection(flow, nowMs);
-      if (entry === NOT_FOUND) continue;
-      this.pinned.adopted(entry, nowMs);
-      if (!flow.isHalfOpen) this.sticky.track(entry, nowMs);
-      this.#life.onChange(entry, false);
-    }
   }
 
   /** Frees the memory of flows that have ended. */

@@ -6,6 +6,7 @@
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { KernelPortSet } from "../../lib/dataplane/kernel-ports.js";
 import {
+  type BackendPort,
   KERNEL_ENDPOINTS_MAX,
   type KernelFlows,
   type InheritedFlow,
@@ -18,6 +19,7 @@ import {
   type UnloggedFlow,
   type VipPort,
 } from "../../lib/dataplane/offloaded-flow.js";
+import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { isIpv4Words } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
@@ -170,6 +172,13 @@ export class FlowMaps implements KernelFlows {
 
   takeUnlogged(): readonly UnloggedFlow[] | null {
     return this.#connections?.unlogged.take() ?? null;
+  }
+
+  findUnlogged({ dipId, dip, dipPort }: BackendPort, client: AddressWords, clientPort: number): UnloggedFlow | null {
+    const from = this.backend(dipId)?.from;
+    if (from === undefined) return null;
+    const key = this.#key.fromBackend({ dip, dipPort, protocol: PROTOCOL_TCP }, client, clientPort, from);
+    return this.#connections?.unlogged.find(key) ?? null;
   }
 
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void {

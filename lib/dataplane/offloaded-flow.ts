@@ -141,6 +141,8 @@ export interface KernelFlows {
    * The first call also returns the carried connections that a former process may not have offloaded.
    */
   takeUnlogged(): readonly UnloggedFlow[] | null;
+  /** Returns the connection or answered handshake of these ends if it is not logged and not carried; else null. */
+  findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number): UnloggedFlow | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void;
   /** Replaces the leases. The kernel drops the packets of offloaded flows to a port whose lease has ended. */
@@ -155,6 +157,7 @@ export interface KernelFlows {
   inherited(): readonly InheritedFlow[];
 }
 
+export type BackendPort = Pick<KernelEndpoint, "dipId" | "dip" | "dipPort">;
 export type VipPort = Pick<OffloadedFlow, "vip" | "protocol" | "vipPort">;
 
 export interface PortLease {

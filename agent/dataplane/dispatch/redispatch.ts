@@ -30,6 +30,7 @@ import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "..
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-queues.js";
 import type { PinnedFlowReporter } from "../flows/pinned-flows.js";
+import { hasLostEndpoint } from "../flows/reused-entries.js";
 import { hasSeenBackend, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
@@ -141,7 +142,8 @@ export class Redispatch {
     if (isReturned(nat, entry)) return true;
     if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenBackend(nat, entry)) return false;
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
-    return Math.abs(distance) > NEAR_BYTES && this.#services.ofEntry(entry) !== undefined;
+    if (Math.abs(distance) <= NEAR_BYTES) return false;
+    return this.#services.ofEntry(entry) !== undefined || hasLostEndpoint(this.#parts, entry);
   }
 
   // ---- answers of backends, each with a NAT entry; true: the client must not get it ----
@@ -252,6 +254,10 @@ export class Redispatch {
   #timeOut(entry: number, stage: number, nowMs: number, out: PacketBatch): void {
     const service = this.#stages.life.isUnanswered(entry) ? this.#services.ofEntry(entry) : undefined;
     if (service === undefined || service.port.returns.available(nowMs) === 0) return;
+    const { nat, rules, addresses } = this.#parts;
+    const backend = { dipId: service.item.dipId, dip: addresses.wordsOf(nat.dip(entry)), dipPort: nat.dipPort(entry) };
+    // (R1) In a flood, the log may have one copy of the SYN, and lack the answer to another.
+    if (rules.findUnlogged(backend, addresses.wordsOf(nat.remote(entry)), nat.remotePortInside(entry)) !== null) return;
     if (stage === TIMED || out.freePackets < out.offsets.length / 2) {
       this.#parts.offload.takeBack(entry); // (R1)
       this.#syns.setStage(entry, OVERDUE, nowMs + OVERDUE_MS);

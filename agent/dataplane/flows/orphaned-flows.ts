@@ -15,6 +15,7 @@
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
+import { TCP_RST } from "../../../lib/packet/tcp.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
@@ -64,6 +65,7 @@ export class OrphanedFlows {
 
   /** Reports the connection of a MUX's segment that second chance has forwarded to another host. */
   passedOn(packet: HostPacket): void {
+    if ((packet.inner.tcpFlags & TCP_RST) !== 0) return; // it may belong to an older connection with these ports
     const limits = packet.entry === NOT_FOUND ? WITHOUT_ENTRY : WITH_ENTRY;
     if (packet.origin !== FROM_MUX || this.#clients.size >= limits.connections) return;
     const reports = this.#reports;

@@ -38,6 +38,10 @@ export class Kernel implements KernelFlows {
     return [];
   }
 
+  findUnlogged(): null {
+    return null;
+  }
+
   fit(): boolean {
     return true;
   }

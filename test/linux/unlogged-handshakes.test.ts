@@ -1,0 +1,130 @@
+/** A handshake that a host's kernel has not logged, in a flood, ends like one that the agent knows. */
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { hostItemKey } from "../../lib/dataplane/host-items.js";
+import { TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
+import { DIP, endpointItem, MUX, remove, type Sent, VIP } from "../agent/dataplane/agent-kit.js";
+import { encapsulate, read, tcp } from "../packet/packet-kit.js";
+import { poolOf } from "./carrier-bench.js";
+import { BACKEND_ITEMS, HostKernel, KernelHost } from "./kernel-host.js";
+import { isRoot, needsRoot } from "./namespace.js";
+import { RETURNABLE_TTL, withOuterTtl } from "./outer-ttl.js";
+
+const CLIENT = "198.51.100.7:40000";
+/** Host of the pool's other member. */
+const OTHER_HOST = "10.0.9.9";
+const CLIENT_ISN = 5_000_000;
+const BACKEND_ISN = 9_000_000;
+/** Acknowledgement number of a client that has chosen another backend. */
+const OTHER_ACK = 77_000_000;
+const ITEMS = [
+  ...BACKEND_ITEMS.map((item) => (item.kind === "dip" ? { ...item, fastpathKey: new Uint8Array(16) } : item)),
+  ...poolOf([1], DIP),
+];
+
+/** Names the receivers of packets: the backend, the client, or the far end of a tunnel. */
+const receivers = ({ toBackend, toWire }: Sent): readonly string[] => [
+  ...toBackend.map(() => "backend"),
+  ...toWire.map((packet) => (packet[9] === 6 ? `client ${read(packet).flags}` : packet.subarray(16, 20).join("."))),
+];
+
+describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
+  let kernel: HostKernel;
+  let host: KernelHost;
+
+  beforeEach(() => {
+    kernel = new HostKernel();
+    host = new KernelHost(kernel, ITEMS);
+    host.elapse(20); // the kernel learns the endpoints
+  });
+  afterEach(() => kernel.close());
+
+  const fromClient = (flags: string, sequence: number, acknowledgement = 0): readonly string[] =>
+    receivers(host.fromMux(tcp(CLIENT, `${VIP}:80`, flags, { sequence, acknowledgement })));
+  const fromBackend = (flags: string, sequence: number, acknowledgement = 0): readonly string[] =>
+    receivers(host.fromBackend(tcp(`${DIP}:8080`, CLIENT, flags, { sequence, acknowledgement })));
+
+  function sendSyn(isLogged: boolean): void {
+    const syn = encapsulate(tcp(CLIENT, `${VIP}:80`, "S", { sequence: CLIENT_ISN }), MUX, DIP);
+    writeBackendTag(new DataView(syn.buffer), 0, TO_OWNER);
+    kernel.hasEmptyBuckets = !isLogged;
+    expect(receivers(host.wire(withOuterTtl(syn, RETURNABLE_TTL)))).toEqual(["backend"]);
+    kernel.hasEmptyBuckets = false;
+  }
+
+  const answerSyn = (): void => expect(fromBackend("SA", BACKEND_ISN, CLIENT_ISN + 1)).toEqual(["client SA"]);
+
+  /** Returns the receivers of what the agent sends by itself in this time. */
+  const elapse = (ms: number): readonly string[] =>
+    Array.from({ length: ms / 20 }).flatMap(() => {
+      kernel.nowMs += 20;
+      return receivers(host.elapse(20));
+    });
+
+  function removeMember(): void {
+    host.change(remove(hostItemKey(endpointItem(80, 8_080))));
+    elapse(20);
+  }
+
+  describe.each([
+    ["logged", true],
+    ["unlogged", false],
+  ])("whose backend has answered a %s SYN", (_, isLogged) => {
+    beforeEach(() => {
+      sendSyn(isLogged);
+      answerSyn();
+      elapse(20);
+    });
+
+    it("completes the handshake after the backend has left its pool", () => {
+      removeMember();
+      expect(fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1)).toEqual(["backend"]);
+      expect(fromBackend("A", BACKEND_ISN + 1, CLIENT_ISN + 1)).toEqual(["client A"]);
+      expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "established" }]);
+    });
+
+    it("withholds its reset if the client has chosen another backend, and passes the next segment on", () => {
+      expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK)).toEqual(["backend"]);
+      expect(fromBackend("R", OTHER_ACK)).toEqual([]);
+      expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK)).toEqual([OTHER_HOST]);
+      expect(elapse(200), "the report that makes the MUX drop its entry").toContain(MUX);
+    });
+
+    it("keeps the handshake through late segments of the former connection with these ports", () => {
+      fromClient("A", 1_000, 2_000);
+      expect(fromBackend("R", 2_000)).toEqual([]);
+      fromClient("R", 1_000);
+      expect(elapse(200)).toEqual([]);
+      expect(fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1)).toEqual(["backend"]);
+    });
+  });
+
+  it.each([
+    ["first", true],
+    ["second", false],
+  ])("returns no SYN that its backend has answered, if only the %s copy is logged", (_, isFirstLogged) => {
+    sendSyn(isFirstLogged);
+    if (!isFirstLogged) {
+      answerSyn();
+      elapse(5_000); // the limit has tokens again
+    }
+    sendSyn(!isFirstLogged);
+    if (isFirstLogged) answerSyn();
+    expect(elapse(3_000)).toEqual([]);
+  });
+
+  it("returns a logged SYN that its backend has not answered", () => {
+    sendSyn(true);
+    expect(elapse(3_000)).toContain(MUX);
+  });
+
+  it("passes on a newer connection with the ports of a closed one, after the backend has left its pool", () => {
+    sendSyn(true);
+    answerSyn();
+    fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1);
+    fromBackend("FA", BACKEND_ISN + 1, CLIENT_ISN + 1);
+    fromClient("FA", CLIENT_ISN + 1, BACKEND_ISN + 2);
+    fromBackend("A", BACKEND_ISN + 2, CLIENT_ISN + 2);
+    removeMember();
+    expect(fromClient("A", 2 * CLIENT_ISN, OTHER_ACK)).toEqual([OTHER_HOST]);
+  });
+});
