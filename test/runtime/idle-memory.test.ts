@@ -20,8 +20,23 @@ async function releases(options: IdleMemoryOptions, cpuMs = 0): Promise<number> 
   return trim.mock.calls.length;
 }
 
-it("does so once, until it has grown again", async () => {
+it("does so once", async () => {
   expect(await releases({})).toBe(1);
+});
+
+it.each([
+  ["has grown", [100, 120], 2],
+  ["has shrunk, which may hide new garbage", [100, 80], 2],
+  ["has hardly changed", [100, 104, 96], 1],
+])("is due again if the RSS %s: %j MiB make %i releases", async (_, sizes, count) => {
+  const trim = vi.fn<() => void>();
+  vi.spyOn(process, "cpuUsage").mockReturnValue({ user: 0, system: 0 });
+  releaseMemoryWhenIdle({ heapBytesMax: Infinity, trim });
+  for (const mib of sizes) {
+    vi.spyOn(process.memoryUsage, "rss").mockReturnValue(mib * 2 ** 20);
+    await vi.advanceTimersByTimeAsync(SOME_LOOKS_MS);
+  }
+  expect(trim).toHaveBeenCalledTimes(count);
 });
 
 it.each<[string, IdleMemoryOptions, number]>([

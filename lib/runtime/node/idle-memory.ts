@@ -11,8 +11,8 @@ import { nodeClock } from "./clock.js";
 const LOOK_MS = 6 * IDLE_TICKER_MS;
 /** Share of a core below which the process is idle. */
 const IDLE_SHARE = 0.05;
-/** Growth of the RSS in bytes since the last release that triggers another release. */
-const GROWTH_BYTES = 8 * 2 ** 20;
+/** Change of the RSS in bytes that makes a release due. A fall counts too: shrinking tables can hide new garbage. */
+const CHANGE_BYTES = 8 * 2 ** 20;
 /** Largest heap that is collected: a collection pauses the process for about 1 ms of CPU time per live MB. */
 const HEAP_BYTES_MAX = 64 * 2 ** 20;
 
@@ -28,15 +28,14 @@ export interface IdleMemoryOptions {
 export function releaseMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
   const { trim, heapBytesMax = HEAP_BYTES_MAX, mayPause = () => true } = options;
   let usage = process.cpuUsage();
-  let releasedAtBytes = 0;
+  let releasedAtBytes = 0; // 0: a release is due
   const schedule = (): void => void setTimeout(look, untilNext(nodeClock, LOOK_MS) + TICKER_MS / 2).unref();
   const look = (): void => {
     schedule();
     const { user, system } = process.cpuUsage(usage);
     usage = process.cpuUsage();
-    const bytes = process.memoryUsage.rss();
-    releasedAtBytes = Math.min(releasedAtBytes, bytes);
-    if ((user + system) / 1_000 > IDLE_SHARE * LOOK_MS || bytes - releasedAtBytes < GROWTH_BYTES) return;
+    if (Math.abs(process.memoryUsage.rss() - releasedAtBytes) >= CHANGE_BYTES) releasedAtBytes = 0;
+    if ((user + system) / 1_000 > IDLE_SHARE * LOOK_MS || releasedAtBytes !== 0) return;
     if (getHeapStatistics().used_heap_size > heapBytesMax || !mayPause()) return;
     // Only this call also shrinks the young generation. The session is within the process, and opens no port.
     const session = new Session();
