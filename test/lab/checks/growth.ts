@@ -30,9 +30,9 @@ const VIPS = 2_000;
 const VIPS_AT_ONCE = 250;
 /** Numbers of flows that the first two MUXes get. The first gets more than its table holds. */
 const FLOWS = [1_000_000, 300_000];
-/** Time in s in which they arrive, and their idle time, which must be longer. */
-const REPLAY_SECONDS = 100;
-const IDLE_SECONDS = 150;
+/** Time in s in which they arrive, and their longer idle time. A MUX reads at most 5,000 new flows/s of one CPU. */
+const REPLAY_SECONDS = 220;
+const IDLE_SECONDS = 270;
 const FLOWS_AT_ONCE = 500;
 /** Memory in MiB that a MUX may keep, in the kernel and in its process. Small tables do not shrink. */
 const KEPT_MAX = { kernel: 4, process: 32 };
@@ -96,7 +96,7 @@ async function writeFlows(): Promise<readonly string[]> {
       const packets = [true, false].flatMap((isFirst) => flows.map((flow) => packetOf(flow, isFirst)));
       appendFileSync(file, Buffer.concat(packets.map(recordOf)));
     }
-    const pace = `--timer nano --pps ${(2 * count) / REPLAY_SECONDS} --pps-multi 100`;
+    const pace = `--timer nano --pps ${Math.round((2 * count) / REPLAY_SECONDS)} --pps-multi 100`;
     commands.push(`tcpreplay -q -i eth0 ${pace} ${file}`);
   }
   return commands;
@@ -150,7 +150,7 @@ async function grow(): Promise<string> {
   await reached(`${VIPS} VIPs that serve`);
 
   await addTable("switch", "bridge growth", FLOWS_DROPPED);
-  await Promise.all(replays.map((command) => on("neighbour", command)));
+  await Promise.all(replays.map((command) => on("neighbour", command, REPLAY_SECONDS + DEADLINE_SECONDS)));
   const wanted = muxes().map((_, at) => Math.min(FLOWS[at] ?? 0, MUX_LAYOUT.trustedFlows));
   const counts = await until("the MUXes to count the flows", IDLE_SECONDS - REPLAY_SECONDS, async () => {
     const now = await flowCounts();
