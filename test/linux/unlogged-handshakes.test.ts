@@ -1,8 +1,8 @@
 /** A handshake that a host's kernel has not logged, in a flood, ends like one that the agent knows. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { hostItemKey } from "../../lib/dataplane/host-items.js";
+import { type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
 import { TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
-import { DIP, endpointItem, MUX, remove, type Sent, VIP } from "../agent/dataplane/agent-kit.js";
+import { DIP, endpointItem, MUX, remove, type Sent, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read, tcp } from "../packet/packet-kit.js";
 import { poolOf } from "./carrier-bench.js";
 import { BACKEND_ITEMS, HostKernel, KernelHost } from "./kernel-host.js";
@@ -112,9 +112,36 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
     expect(elapse(3_000)).toEqual([]);
   });
 
-  it("returns a logged SYN that its backend has not answered", () => {
+  it.each([false, true])("returns an unanswered SYN; its ports had an unlogged handshake long ago: %s", (hadOne) => {
+    if (hadOne) {
+      sendSyn(false);
+      answerSyn();
+      elapse(70_000);
+    }
     sendSyn(true);
     expect(elapse(3_000)).toContain(MUX);
+  });
+
+  it("resets a download with much data in flight at the end of its drain", () => {
+    sendSyn(true);
+    answerSyn();
+    fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1);
+    elapse(2_000);
+    host.change(upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem));
+    expect(elapse(40)).toContain("client R");
+    expect(fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 6_000_000)).toEqual(["client R"]);
+  });
+
+  it("gives only 100 of a burst of refused handshakes an entry", () => {
+    kernel.hasEmptyBuckets = true;
+    for (let port = 2_000; port < 2_300; port++) {
+      const client = `198.51.100.8:${port}`;
+      host.fromMux(tcp(client, `${VIP}:80`, "S"));
+      host.fromBackend(tcp(`${DIP}:8080`, client, "SA", { sequence: BACKEND_ISN, acknowledgement: 1 }));
+      if (port === 2_000) elapse(20); // the agent learns of the flood
+      host.fromBackend(tcp(`${DIP}:8080`, client, "R", { sequence: OTHER_ACK }));
+    }
+    expect(host.agent.telemetry.gauges().flows).toBe(100);
   });
 
   it("passes on a newer connection with the ports of a closed one, after the backend has left its pool", () => {

@@ -10,7 +10,7 @@
  * MUXes ignore reports for a member that accepts new flows. If a report is lost, the next datagram causes another.
  *
  * A TCP connection is orphaned if second chance forwards it while its MUX may have it recorded for this host. That is
- * possible if the connection has an entry here, or if its slot belongs to another host.
+ * possible if the connection has an entry here, or if its slot belongs to another host. Resets are not reported.
  */
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";

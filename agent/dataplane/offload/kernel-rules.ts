@@ -4,16 +4,14 @@
  * The kernel drops the packets of a fenced endpoint once its lease has expired, whatever this process does.
  */
 import { hasManyPorts } from "../../../lib/dataplane/host-items.js";
-import type { BackendPort, KernelEndpoint, KernelFlows, UnloggedFlow } from "../../../lib/dataplane/offloaded-flow.js";
+import type { BackendPort, KernelFlows, UnloggedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import type { AddressWords } from "../../../lib/packet/ipv6.js";
 import type { SourcePorts } from "../carrier/source-ports.js";
 import type { Addresses } from "../tables/addresses.js";
 import type { HostTables } from "../tables/tables.js";
 import { KernelEndpoints } from "./kernel-endpoints.js";
 import type { KernelStats } from "./kernel-stats.js";
-
-/** Time in ms for which a removed endpoint is remembered. Its clients have repeated their segments by then. */
-const REMOVED_MS = 30_000;
+import { RemovedEndpoints } from "./removed-endpoints.js";
 
 export interface KernelRuleParts {
   readonly tables: HostTables;
@@ -23,11 +21,10 @@ export interface KernelRuleParts {
 }
 
 export class KernelRules {
+  readonly removed = new RemovedEndpoints();
   readonly #kernel: KernelFlows | null;
   readonly #parts: KernelRuleParts;
   readonly #endpoints = new KernelEndpoints();
-  #selected: readonly KernelEndpoint[] = [];
-  #removed: readonly { readonly endpoint: KernelEndpoint; readonly untilMs: number }[] = [];
   #fabricMtuBytes: number;
   #isSuspended = false;
   #muxes = "";
@@ -70,16 +67,8 @@ export class KernelRules {
     return this.#kernel?.findUnlogged(backend, client, clientPort) ?? null;
   }
 
-  /** Returns where a port of a VIP led by the kernel's endpoints that have lately been removed. */
-  removedAt(vip: AddressWords, port: number, nowMs: number): readonly BackendPort[] {
-    return this.#removed.flatMap(({ endpoint, untilMs }) => {
-      const { dipId, dip, dipPort, vipPort, range } = endpoint;
-      const isMeant = port >= vipPort && port < vipPort + (range?.portCount ?? 1) && endpoint.vip.join() === vip.join();
-      return isMeant && nowMs < untilMs ? { dipId, dip, dipPort: dipPort + port - vipPort } : [];
-    });
-  }
-
   tick(nowMs: number): void {
+    this.removed.tick(nowMs);
     if (this.#kernel !== null && nowMs >= this.#endpoints.dueMs) this.#updateEndpoints(nowMs);
   }
 
@@ -122,16 +111,8 @@ export class KernelRules {
     this.#securityVersion = tables.security.version;
     kernelStats.take(nowMs);
     const endpoints = this.#endpoints.select(tables, this.#fabricMtuBytes, nowMs, (slot) => sources.addressesOf(slot));
-    const names = new Set(endpoints.map(nameOf));
-    this.#removed = [
-      ...this.#removed,
-      ...this.#selected.map((endpoint) => ({ endpoint, untilMs: nowMs + REMOVED_MS })),
-    ].filter(({ endpoint, untilMs }) => nowMs < untilMs && !names.has(nameOf(endpoint)));
-    this.#selected = endpoints;
+    this.removed.follow(endpoints, nowMs);
     if (this.#isSuspended) this.#kernel?.setEndpoints([]);
     else this.#kernel?.setEndpoints(endpoints, this.#endpoints.hasAll);
   }
 }
-
-const nameOf = ({ dipId, vipId, protocol, vipPort }: KernelEndpoint): string =>
-  `${dipId} ${vipId} ${protocol} ${vipPort}`;

@@ -6,6 +6,7 @@
  *     the endpoint has been removed   -> the kernel no longer translates the flow
  */
 import type { UnloggedFlow } from "../../../lib/dataplane/offloaded-flow.js";
+import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
@@ -17,12 +18,15 @@ import type { TrackerStages } from "./tracker.js";
 
 /** Minimum interval in ms between scans. A scan takes up to 50 ms. */
 const SCAN_MS = 500;
+/** Rate of refused handshakes that get an entry. Forged segments can cause them, and each stays for four minutes. */
+const REFUSALS_PER_SECOND = 100;
 
 type Stages = Pick<TrackerStages, "life" | "pinned" | "sticky"> & { readonly inherited: InheritedFlows };
 
 export class UnloggedConnections {
   readonly #parts: HostParts;
   readonly #stages: Stages;
+  readonly #refusals = new TokenBucket(REFUSALS_PER_SECOND, REFUSALS_PER_SECOND);
   #scanAtMs = 0;
 
   constructor(parts: HostParts, stages: Stages) {
@@ -45,14 +49,16 @@ export class UnloggedConnections {
     const isRefusal = inner.protocol === PROTOCOL_TCP && (inner.tcpFlags & (TCP_RST | TCP_ACK)) === TCP_RST;
     if (!isRefusal || !this.#stages.life.unknown.hasRefused(nowMs)) return;
     const backend = { dipId, dip: addresses.wordsOf(source), dipPort: inner.sourcePort };
-    this.#takeOver(rules.findUnlogged(backend, addresses.wordsOf(destination), inner.destinationPort), nowMs);
+    const flow = rules.findUnlogged(backend, addresses.wordsOf(destination), inner.destinationPort);
+    if (flow !== null && this.#refusals.take(nowMs)) this.#takeOver(flow, nowMs);
   }
 
   /** Call it before the DIP of a decapsulated packet is chosen. */
   fromWire({ inner, source, destination }: HostPacket, nowMs: number): void {
     const { addresses, rules } = this.#parts;
-    if (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner) || !this.#stages.life.unknown.hasRefused(nowMs)) return;
-    for (const endpoint of rules.removedAt(addresses.wordsOf(destination), inner.destinationPort, nowMs))
+    if (rules.removed.isEmpty || !this.#stages.life.unknown.hasRefused(nowMs)) return;
+    if (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner)) return;
+    for (const endpoint of rules.removed.at(addresses.wordsOf(destination), inner.destinationPort))
       this.#takeOver(rules.findUnlogged(endpoint, addresses.wordsOf(source), inner.sourcePort), nowMs);
   }
 

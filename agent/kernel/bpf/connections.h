@@ -200,7 +200,7 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
   struct pending_flow *begun = room_for(FOR_PENDING_FLOW);
   if (!stats || !begun) return false;
   __u32 now = seen_now();
-  bool is_open = pending && pending->closed != BOTH_CLOSED;
+  bool is_open = pending && pending->closed != BOTH_CLOSED && !is_abandoned(pending, now);
   begun->endpoint = endpoint_key_of(meta, is_carrier(endpoint) ? &meta->key.source : &endpoint->at);
   begun->timestamp_byte = meta->source >> TIMESTAMP_SHIFT;
   begun->begun = now;

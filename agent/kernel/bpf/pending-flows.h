@@ -7,6 +7,7 @@
 #include "host-log.h"
 
 #define PENDING_SEEN 1000      // minimum time for which a new flow stays pending, in units of 2^20 ns
+#define ABANDONED_SEEN 61000   // 64 s, after which Linux repeats no SYN-ACK
 #define UDP_IDLE_SEEN 114500   // two minutes
 #define FIRST_BYTES_MAX 65535  // number of bytes that a backend may send before the handshake completes
 #define RESET_BEHIND_MAX 65535 // bytes by which a client's reset may precede its last segment
@@ -68,6 +69,11 @@ static __always_inline bool is_pending(const struct pending_flow *pending, const
   if (pending->stage == UNLOGGED && pending->endpoint.protocol == IPPROTO_TCP && pending->closed != BOTH_CLOSED)
     return true;
   return is_recent(pending, state, now) || is_agent_late(state, now);
+}
+
+// True for an UNLOGGED handshake that was never completed. A SYN with its ports begins another one.
+static __always_inline bool is_abandoned(const struct pending_flow *pending, __u32 now) {
+  return pending->stage == UNLOGGED && !pending->number && (__s32)(now - pending->begun) > ABANDONED_SEEN;
 }
 
 // True if the client's packet has the addresses and ports with which the pending flow has begun.

@@ -8,8 +8,8 @@
  * the next report of its host corrects the count.
  *
  * A *rival* is a handshake whose five-tuple has a flow entry that is closed, or names another member. Among many SYNs
- * its record may be its only state, so for 5 to 10 s only a SYN that moves a flow evicts it. Such a SYN stays at the
- * member of its flow entry instead, if that member is ready.
+ * its record may be its only state, so for 5 to 10 s only a SYN that moves a flow evicts it. A SYN that would do so
+ * stays at the member of its flow entry instead, if that member is ready.
  */
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -24,6 +24,9 @@ const RECORDS = MUX_BPF.maps.syn_cache.entries;
 
 /** Interval in ms of ageing `is_rival` from 1 to 2, and from 2 to 0. A rival is thus protected for 5 to 10 s. */
 const AGEING_MS = 5_000;
+
+/** A reset so far before an open connection's ISN counts as an earlier one's. Linux's ISNs take 17 s for that. */
+const LATE_BYTES = 2 ** 28;
 
 interface Rival {
   readonly member: number;
@@ -62,7 +65,7 @@ export class SynCache {
     const words = this.#words;
     const at = this.#find(tableHash);
     if (at === NOT_FOUND || words[at + RECORD.member] !== member) return false;
-    const distanceMax = words[at + RECORD.stage] === HALF_OPEN ? FIRST_BYTES_MAX : 2 ** 31;
+    const distanceMax = words[at + RECORD.stage] === HALF_OPEN ? FIRST_BYTES_MAX : ~LATE_BYTES >>> 0;
     return (sequence - words[at + RECORD.sequence]!) >>> 0 > distanceMax;
   }
 

@@ -10,6 +10,7 @@
 #define WINDOW_SLOTS 32
 #define FULL_SHARE 256
 #define FIRST_BYTES_MAX 65535 // `mux/dataplane/handshakes.ts`
+#define LATE_BYTES (1u << 28) // `mux/dataplane/dispatch/syn-cache.ts`
 #define MAY_RETURN 0x10000    // flag added to a backend tag: the SYN gets `RETURNABLE_TTL`
 
 enum rank { READY, WARMING, AVOIDED };
@@ -157,7 +158,7 @@ static __always_inline void count_syn(struct cached_syn syn, bool moves) {
 static __always_inline bool is_late_reset(const struct flow *flow, __u32 member) {
   const struct cached_syn *cached = flow->tcp_flags & TCP_RST ? find_cached_syn(flow->table_hash) : 0;
   if (!cached || cached->member != member) return false;
-  return flow->sequence - cached->sequence > (cached->stage == HALF_OPEN ? FIRST_BYTES_MAX : 1u << 31);
+  return flow->sequence - cached->sequence > (cached->stage == HALF_OPEN ? FIRST_BYTES_MAX : ~LATE_BYTES);
 }
 
 // Updates the counts for a segment other than a SYN. A late segment of an earlier connection completes no handshake.
