@@ -60,6 +60,7 @@ export class UnloggedFlows {
     const stage = this.#pending.get(key, value) && value.getUint32(PENDING.stage, true);
     if (stage !== UNLOGGED && stage !== HALF_OPEN) return null;
     const isHalfOpen = value.getInt32(PENDING.number, true) === 0;
+    if (stage === HALF_OPEN && !isHalfOpen) return null; // a logged SYN has inherited an older connection's state
     const isLive = isHalfOpen ? value.getUint8(PENDING.is_answered) !== 0 : value.getUint8(PENDING.closed) === 0;
     return isLive ? flowOf(key, value, isHalfOpen) : null;
   }

@@ -1,9 +1,10 @@
 /** Copies of one SYN reach two backends of a locator. The client keeps the one whose answer it has accepted. */
 import { afterEach, describe, expect, it, onTestFinished } from "vitest";
 import type { DipId } from "../../lib/core/brands.js";
+import { hostItemKey } from "../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
-import { AgentBench, dipItem, MUX, VIP } from "../agent/dataplane/agent-kit.js";
+import { AgentBench, dipItem, endpointItem, MUX, remove, VIP } from "../agent/dataplane/agent-kit.js";
 import { batchOf, encapsulate, packetsOf, read, tcp } from "../packet/packet-kit.js";
 import { ALL_FLOWS, Carrier, CARRIER, closeCarriers, poolOf } from "./carrier-bench.js";
 import { BACKEND_ITEMS, HostKernel, KernelHost } from "./kernel-host.js";
@@ -37,7 +38,7 @@ function carrier(hasKernel: boolean, isNew = false): Host {
   };
 }
 
-function node(hasKernel: boolean): Host {
+function node(hasKernel: boolean): Host & { readonly kernel: HostKernel | null; readonly bench: AgentBench } {
   const pods = [11, 12].map((id) => ({ dipId: id as DipId, address: `10.0.0.${id}`, locator: NODE }));
   const items = [
     ...BACKEND_ITEMS,
@@ -55,6 +56,8 @@ function node(hasKernel: boolean): Host {
     return packetsOf(out)[0];
   }
   return {
+    kernel,
+    bench: host,
     locator: NODE,
     dipIds: [11, 12],
     fromMux: (tunnelled) => kernel?.fromWire(11, tunnelled) ?? toAgent(tunnelled),
@@ -208,4 +211,20 @@ describe.skipIf(!isRoot).each([
     expect(connection.answers).toHaveLength(2);
     expect(connection.request(connection.answers[1]!)).toBe("A");
   });
+});
+
+it.skipIf(!isRoot)(`an unlogged handshake that the client has not chosen gets no second entry (${needsRoot})`, () => {
+  const host = node(true);
+  const connection = new Connection(host);
+  host.kernel!.hasEmptyBuckets = true;
+  connection.send("S", 0, 11);
+  host.kernel!.hasEmptyBuckets = false;
+  host.elapse(5_000);
+  connection.send("S", 0, 12);
+  connection.send("A", connection.answers[1]!);
+  host.bench.change(remove(hostItemKey(endpointItem(80, 8_080, 11))));
+  host.bench.agent.watch([ALL_FLOWS]);
+  host.elapse(2_000);
+  expect(connection.request(connection.answers[1]!)).toBe("A");
+  expect(host.bench.agent.telemetry.gauges().flows).toBe(1);
 });

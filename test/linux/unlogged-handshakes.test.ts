@@ -112,11 +112,12 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
     expect(elapse(3_000)).toEqual([]);
   });
 
-  it.each([false, true])("returns an unanswered SYN; its ports had an unlogged handshake long ago: %s", (hadOne) => {
-    if (hadOne) {
+  it.each([0, 1, 30])("returns an unanswered SYN; days since an unlogged one with its ports, if any: %i", (days) => {
+    if (days > 0) {
       sendSyn(false);
       answerSyn();
-      elapse(70_000);
+      kernel.nowMs += days * 86_400_000;
+      elapse(20);
     }
     sendSyn(true);
     expect(elapse(3_000)).toContain(MUX);

@@ -49,8 +49,9 @@ const ENDS = { closed: END_RETURNED_CLOSED, silent: END_RETURNED_SILENT, full: E
 const AFFINITY_PATIENCE_MS = 250;
 /** Time in ms from taking a timed-out SYN's flow out of the kernel until the SYN is returned (R1): half a tick. */
 const OVERDUE_MS = 10;
-/** Maximum distance between acknowledgement numbers of one connection, without and with much data in flight. */
+/** Maximum distance between acknowledgement numbers of one connection, unless much data is in flight. */
 const NEAR_BYTES = 65_535;
+/** Bytes that may be in flight to the client of an aborted connection. Its ACK of them must get a reset. */
 const IN_FLIGHT_BYTES = 2 ** 25;
 
 interface RedispatchStages {
@@ -143,7 +144,7 @@ export class Redispatch {
     if (isReturned(nat, entry)) return true;
     if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenBackend(nat, entry)) return false;
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
-    const wasAborted = isAborted(nat, entry); // the client's ACK of data in flight must then get a reset
+    const wasAborted = isAborted(nat, entry); // by the end of a drain, perhaps without a known ACK
     if (distance >= -NEAR_BYTES && distance <= (wasAborted ? IN_FLIGHT_BYTES : NEAR_BYTES)) return false;
     return this.#services.ofEntry(entry) !== undefined || (!wasAborted && hasLostEndpoint(this.#parts, entry));
   }
@@ -259,8 +260,7 @@ export class Redispatch {
     const { nat, rules, addresses } = this.#parts;
     const backend = { dipId: service.item.dipId, dip: addresses.wordsOf(nat.dip(entry)), dipPort: nat.dipPort(entry) };
     // (R1) In a flood, the log may have one copy of the SYN, and lack the answer to another.
-    const unlogged = rules.findUnlogged(backend, addresses.wordsOf(nat.remote(entry)), nat.remotePortInside(entry));
-    if (unlogged?.isHalfOpen === true) return;
+    if (rules.findUnlogged(backend, addresses.wordsOf(nat.remote(entry)), nat.remotePortInside(entry)) !== null) return;
     if (stage === TIMED || out.freePackets < out.offsets.length / 2) {
       this.#parts.offload.takeBack(entry); // (R1)
       this.#syns.setStage(entry, OVERDUE, nowMs + OVERDUE_MS);

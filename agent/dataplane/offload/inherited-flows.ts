@@ -131,8 +131,11 @@ export class InheritedFlows {
         ]))
           if (former !== NOT_FOUND && (flow.source ? isEvictable(nat, former) : nat.isClosed(former)))
             this.#life.end(former, endOf(nat, former), nowMs);
-        const atLocator = nat.findAtLocator(remote, vip, remotePort, vipPort, PROTOCOL_TCP, slot, tables.locators);
-        if (flow.isHalfOpen && !flow.source && atLocator !== NOT_FOUND) return NOT_FOUND; // L1 in `dip-choice.ts`
+        const other = nat.findAtLocator(remote, vip, remotePort, vipPort, PROTOCOL_TCP, slot, tables.locators);
+        if (flow.isHalfOpen && !flow.source && other !== NOT_FOUND) {
+          if (!nat.isClosed(other)) return NOT_FOUND; // L1 in `dip-choice.ts`
+          this.#life.end(other, endOf(nat, other), nowMs);
+        }
         const entry = this.#create(INBOUND, nowMs);
         if (entry === NOT_FOUND) return NOT_FOUND;
         restoreEstablished(nat, entry, flow.nextOfRemote, flow.nextOfBackend);

@@ -6,19 +6,20 @@ import type { AddressWords } from "../../../lib/packet/ipv6.js";
 /** Time in ms for which they are remembered. Their clients have repeated their segments by then. */
 const REMOVED_MS = 30_000;
 
-const nameOf = (each: KernelEndpoint): string => `${each.dipId} ${each.vipId} ${each.vipPort} ${each.range?.portCount}`;
+const nameOf = (each: KernelEndpoint): string => [each.dipId, each.vipId, each.vipPort, each.range?.portCount].join();
 
 export class RemovedEndpoints {
   #present: readonly KernelEndpoint[] = [];
+  #names: ReadonlySet<string> = new Set();
   readonly #removals: { readonly byVip: ReadonlyMap<string, KernelEndpoint[]>; readonly untilMs: number }[] = [];
 
   /** Call it with the kernel's endpoints after each change. */
   follow(endpoints: readonly KernelEndpoint[], nowMs: number): void {
     const before = this.#present;
     this.#present = endpoints.filter(({ protocol }) => protocol === PROTOCOL_TCP);
-    const names = new Set(this.#present.map(nameOf));
+    this.#names = new Set(this.#present.map(nameOf));
     const byVip = new Map<string, KernelEndpoint[]>();
-    for (const endpoint of before.filter((each) => !names.has(nameOf(each)))) {
+    for (const endpoint of before.filter((each) => !this.#names.has(nameOf(each)))) {
       const vip = endpoint.vip.join();
       if (!byVip.has(vip)) byVip.set(vip, []);
       byVip.get(vip)?.push(endpoint);
@@ -40,6 +41,7 @@ export class RemovedEndpoints {
     return this.#removals
       .flatMap(({ byVip }) => byVip.get(name) ?? [])
       .filter(({ vipPort, range }) => port >= vipPort && port < vipPort + (range?.portCount ?? 1))
+      .filter((endpoint) => !this.#names.has(nameOf(endpoint))) // else it has come back
       .map(({ dipId, dip, dipPort, vipPort }) => ({ dipId, dip, dipPort: dipPort + port - vipPort }));
   }
 }

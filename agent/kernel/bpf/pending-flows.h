@@ -73,7 +73,8 @@ static __always_inline bool is_pending(const struct pending_flow *pending, const
 
 // True for an UNLOGGED handshake that was never completed. A SYN with its ports begins another one.
 static __always_inline bool is_abandoned(const struct pending_flow *pending, __u32 now) {
-  return pending->stage == UNLOGGED && !pending->number && (__s32)(now - pending->begun) > ABANDONED_SEEN;
+  bool is_old = now + LATE_AFTER_TICKS - pending->begun > ABANDONED_SEEN; // unsigned: see `is_recent`
+  return pending->stage == UNLOGGED && !pending->number && is_old;
 }
 
 // True if the client's packet has the addresses and ports with which the pending flow has begun.

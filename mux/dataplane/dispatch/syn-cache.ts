@@ -25,7 +25,7 @@ const RECORDS = MUX_BPF.maps.syn_cache.entries;
 /** Interval in ms of ageing `is_rival` from 1 to 2, and from 2 to 0. A rival is thus protected for 5 to 10 s. */
 const AGEING_MS = 5_000;
 
-/** A reset so far before an open connection's ISN counts as an earlier one's. Linux's ISNs take 17 s for that. */
+/** A reset up to this many bytes before an open connection's ISN is an earlier one's: 17 s of Linux's ISN clock. */
 const LATE_BYTES = 2 ** 28;
 
 interface Rival {
