@@ -54,7 +54,9 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
 
 // Clears the closed flag when a SYN goes to a closed flow's member. The pipeline clears and sets CLOSED too, but it may
 // be late, and a report may be lost. Returns true if the flow was closed.
-static __always_inline bool mark_reopened(const struct flow *flow, struct flow_entry *entry, struct binding binding) {
+__noinline int mark_reopened(const struct flow *flow, struct flow_entry *entry, __u32 member, __u32 generation) {
+  if (!flow) return false;
+  struct binding binding = {member, generation};
   bool has_closed_entry = entry && entry->member & CLOSED;
   if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
     __sync_fetch_and_and(&entry->member, ~CLOSED);
@@ -84,7 +86,7 @@ __noinline int store_and_report(const struct flow *flow, enum role role, __u32 m
   if (!flow || (has_flag(flow, COUNTS) && is_late_reset(flow, member))) return false;
   struct binding binding = {member, generation};
   struct flow_entry *entry = role == REOPENS || role == RETURNS || is_last(flow) ? entry_of(flow) : 0;
-  bool reopens = role == REOPENS && mark_reopened(flow, entry, binding);
+  bool reopens = role == REOPENS && mark_reopened(flow, entry, member, generation);
   if (has_flag(flow, COUNTS))
     count_connection(flow, member, generation, entry && (entry->member & MEMBER_BITS) != member, reopens);
   if (role == BEGINS || role == RETURNS) store_pending(flow, binding, role == RETURNS ? IS_RETURNED : 0);
