@@ -5,6 +5,7 @@
  * Each tenant has two accounts: changes by its own operators, and changes by others. A tenant thus cannot push out what
  * the operators of the site did to it. Changes that concern no tenant have one account.
  */
+import { bisect } from "../../lib/core/bisect.js";
 import type { LogIndex } from "../../lib/core/brands.js";
 import type { Change } from "./changes.js";
 
@@ -18,13 +19,7 @@ interface Account {
 
 /** Binary search: number of the account's changes up to and including this one. */
 function countThrough({ indexes, positions }: Account, { index, position }: ChangeId): number {
-  let [low, high] = [0, indexes.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1; // in range
-    if ((indexes[middle]! - index || positions[middle]! - position) <= 0) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return bisect(0, indexes.length, (at) => (indexes[at]! - index || positions[at]! - position) <= 0); // in range
 }
 
 export class AuditShares {

@@ -4,6 +4,7 @@
  * receiver further behind gets a whole view.
  */
 import { assert } from "../../lib/core/assert.js";
+import { bisect } from "../../lib/core/bisect.js";
 import type { HostId, LogIndex } from "../../lib/core/brands.js";
 import { Fifo } from "../../lib/core/fifo.js";
 import type { HostChange } from "../../lib/dataplane/host-items.js";
@@ -111,14 +112,7 @@ export class EffectLog {
 
   /** Binary search: position of the first entry beyond `index`. */
   #firstAfter(index: LogIndex): number {
-    let low = 0;
-    let high = this.#entries.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.#entries.at(middle)?.index ?? 0) <= index) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return bisect(0, this.#entries.length, (at) => (this.#entries.at(at)?.index ?? 0) <= index);
   }
 }
 

@@ -3,6 +3,7 @@
  * (lib/dataplane/fabric-frame.ts). When a MUX dies, its announcements stop, and the router removes its routes after the
  * hold time, as after a lost BGP session. If the list is too long for a datagram, only its beginning is announced.
  */
+import { bisect } from "../../lib/core/bisect.js";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { encodeAnnouncement } from "../../lib/dataplane/fabric-frame.js";
 import type { Clock, Log, Timer } from "../../lib/runtime/env.js";
@@ -119,14 +120,8 @@ export class FabricAnnouncer implements RouteAnnouncer {
     let count = vips.length;
     let frame = frameOf(count);
     if (frame === null) {
-      // Binary search in [fits, tooMany). An empty list always fits.
-      let [fits, tooMany] = [0, count];
-      while (tooMany - fits > 1) {
-        const middle = (fits + tooMany) >>> 1;
-        if (frameOf(middle) === null) tooMany = middle;
-        else fits = middle;
-      }
-      count = fits;
+      // The longest list that fits. An empty list always does.
+      count = bisect(1, count, (length) => frameOf(length) !== null) - 1;
       frame = frameOf(count);
     }
     if (frame !== null) send(frame);

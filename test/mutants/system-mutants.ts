@@ -160,8 +160,8 @@ export const SYSTEM_MUTANTS: readonly Mutant[] = [
   {
     name: "delta-leaves-an-entry-out",
     file: "manager/projection/effect-log.ts",
-    find: "if ((this.#entries.at(middle)?.index ?? 0) <= index) low = middle + 1;",
-    replace: "if ((this.#entries.at(middle)?.index ?? 0) <= index + 1) low = middle + 1;",
+    find: "(this.#entries.at(at)?.index ?? 0) <= index);",
+    replace: "(this.#entries.at(at)?.index ?? 0) <= index + 1);",
     breaks: "a delta contains every change since the previous one",
     killers: ["sim", "test/manager/projection/scope-feed.test.ts"],
   },

@@ -4,6 +4,7 @@
  * one take O(log n), however large or full a pool is.
  */
 import { type AddressRange, numberOf } from "../../../lib/core/address-range.js";
+import { bisect } from "../../../lib/core/bisect.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { byText } from "../order.js";
 
@@ -20,17 +21,6 @@ export interface Rest {
 const RESTS_MAX = 32_768;
 
 const byEnd = (a: Rest, b: Rest): number => a.untilMs - b.untilMs || byText(a.address, b.address);
-
-/** First index in [from, to) for which `isBefore` is false, or `to`. */
-function bisect(from: number, to: number, isBefore: (at: number) => boolean): number {
-  let [low, high] = [from, to];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (isBefore(middle)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}
 
 export class TakenAddresses {
   /** Changes whenever an address is taken, enters quarantine or becomes free. It differs between replicas. */

@@ -19,6 +19,7 @@
  * Ranges are never taken away: a host returns ranges without flows, of its own choice. All decisions depend only on the
  * state.
  */
+import { bisect } from "../../../lib/core/bisect.js";
 import type { DipId } from "../../../lib/core/brands.js";
 import type { Claim, PortSpace } from "./port-space.js";
 import type { Recalls } from "./recalls.js";
@@ -127,13 +128,6 @@ export function fairLevel(space: PortSpace): number {
   const demands = [...dips].map((dip) => ({ demand: demandOf(space, dip), least: guaranteed(space, dip) }));
   const fits = (level: number): boolean =>
     demands.reduce((sum, { demand, least }) => sum + Math.min(demand, Math.max(level, least)), 0) <= stock;
-  let low = 0;
-  let high = Math.max(0, ...demands.map(({ demand }) => demand));
-  if (fits(high)) return Infinity;
-  while (high - low > 1) {
-    const middle = (low + high) >> 1;
-    if (fits(middle)) low = middle;
-    else high = middle;
-  }
-  return low;
+  const highest = Math.max(0, ...demands.map(({ demand }) => demand));
+  return fits(highest) ? Infinity : bisect(1, highest, fits) - 1;
 }

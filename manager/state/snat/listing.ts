@@ -1,5 +1,6 @@
 /** Listings and sums of SNAT ranges for display. Not for the hot path. */
 import { assert } from "../../../lib/core/assert.js";
+import { bisect } from "../../../lib/core/bisect.js";
 import { given } from "../../../lib/core/present.js";
 import type { DipId, IpAddress, LogIndex } from "../../../lib/core/brands.js";
 import { byAddress, inOrderOfAddress } from "../order.js";
@@ -43,15 +44,10 @@ function spacesOf(state: State, { vip, protocol }: SnatFilter): readonly PortSpa
 
 /** Index of the first space after `after`, by binary search. */
 function firstBehind(spaces: readonly PortSpace[], after: SnatSpace): number {
-  let low = 0;
-  let high = spaces.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    const { vip, protocol } = spaces[middle]!; // below length
-    if ((byAddress(vip, after.vip) || protocol - after.protocol) <= 0) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return bisect(0, spaces.length, (at) => {
+    const { vip, protocol } = spaces[at]!; // below length
+    return (byAddress(vip, after.vip) || protocol - after.protocol) <= 0;
+  });
 }
 
 function blocksOf(state: State, space: PortSpace, filter: SnatFilter): readonly SnatBlock[] {
