@@ -35,7 +35,6 @@ import { IPV6_DESTINATION, IPV6_SOURCE } from "../../lib/packet/ipv6.js";
 import { hasPorts, isIcmp } from "../../lib/packet/parse.js";
 import { parseQuoted } from "../../lib/packet/quoted.js";
 import { TCP_CHECKSUM, TCP_SEQUENCE } from "../../lib/packet/tcp.js";
-import { translateAddress, translateAddressIpv6 } from "../../lib/packet/translate.js";
 import { UDP_CHECKSUM } from "../../lib/packet/udp.js";
 import type { DipChoice } from "./dip-choice.js";
 import type { Redispatch } from "./dispatch/redispatch.js";
@@ -138,10 +137,10 @@ export class IcmpErrors {
     const at = this.#sender.copy(packet, packet.dipId, out);
     if (at < 0) return DROP.output_full;
     const { view } = out;
-    this.#setAddress(packet.inner, view, at, false, nat.dip(entry));
+    this.#sender.setAddress(view, at, packet.inner, false, nat.dip(entry));
     this.#setQuoted(packet.inner, view, at, true, nat.dip(entry), nat.dipPort(entry));
     const isCarried = this.#parts.tables.carriers.has(packet.slot);
-    if (isCarried) this.#setAddress(packet.inner, view, at, true, nat.remoteInside(entry));
+    if (isCarried) this.#sender.setAddress(view, at, packet.inner, true, nat.remoteInside(entry));
     if (isCarried || nat.remotePortInside(entry) !== destinationPort)
       this.#setQuoted(
         packet.inner,
@@ -172,7 +171,7 @@ export class IcmpErrors {
     const at = this.#sender.copy(packet, dipId, out);
     if (at < 0) return DROP.output_full;
     const dip = endpoints.isFloating(endpoint) ? vip : own;
-    this.#setAddress(packet.inner, out.view, at, false, dip);
+    this.#sender.setAddress(out.view, at, packet.inner, false, dip);
     this.#setQuoted(packet.inner, out.view, at, true, dip, endpoints.dipPortFor(endpoint, vipPort));
     this.#sender.count(packet, counters.counterOf(endpoints.vipId(endpoint), dipId, OF_CLIENTS));
     return DONE;
@@ -191,11 +190,11 @@ export class IcmpErrors {
     const at = this.#sender.copy(packet, isHairpin ? packet.dipId : WIRE_LINK, out);
     if (at < 0) return DROP.output_full;
     const { view } = out;
-    this.#setAddress(packet.inner, view, at, true, nat.vip(entry));
+    this.#sender.setAddress(view, at, packet.inner, true, nat.vip(entry));
     this.#setQuoted(packet.inner, view, at, false, nat.vip(entry), nat.vipPort(entry));
     // If the backend has connected to itself through the VIP, the error goes back to it (RFC 5508 REQ-7).
     const client = isHairpin ? tables.address[packet.slot]! : nat.remote(entry); // the packet's DIP has a record
-    if (client !== source) this.#setAddress(packet.inner, view, at, false, client);
+    if (client !== source) this.#sender.setAddress(view, at, packet.inner, false, client);
     if (client !== source || nat.remotePort(entry) !== sourcePort)
       this.#setQuoted(packet.inner, view, at, true, client, nat.remotePort(entry));
     this.#sender.count(packet, nat.counter[entry]!);
@@ -209,19 +208,6 @@ export class IcmpErrors {
     const at = this.#quoted.inner.transportOffset + TCP_SEQUENCE;
     if (at + 4 > inner.offset + inner.totalBytes) return false;
     return this.#redispatch.withholdsError(entry, inner, batch.view.getInt32(at), nowMs, out);
-  }
-
-  /** Replaces source or destination of the error itself, whose copy is at `at`. */
-  #setAddress(error: PacketHeader, view: DataView, at: number, isSource: boolean, address: number): void {
-    const { addresses } = this.#parts;
-    const transport = at + error.headerBytes;
-    if (error.family === 4) {
-      translateAddress(view, at, isSource ? IPV4_SOURCE : IPV4_DESTINATION, transport, error.protocol, address);
-      return;
-    }
-    const wordsAt = addresses.wordsAt(address);
-    const addressAt = isSource ? IPV6_SOURCE : IPV6_DESTINATION;
-    translateAddressIpv6(view, at, addressAt, transport, error.protocol, addresses.words, wordsAt);
   }
 
   /** Replaces source or destination of the quoted packet, with its port. The error's copy is at `at`. */

@@ -211,7 +211,7 @@ export class PacketSender {
     const { headerBytes, protocol } = inner;
     const transport = at + headerBytes;
     if (!hasPorts(protocol)) {
-      this.#setAddress(view, at, inner, true, address);
+      this.setAddress(view, at, inner, true, address);
       if (isIcmp(inner) && isEcho(inner) && !isEchoReply(inner)) rewriteEchoId(view, transport, port);
     } else if (!isIpv6Number(address)) translateSource(view, at, transport, protocol, address, port);
     else {
@@ -225,7 +225,7 @@ export class PacketSender {
     const { headerBytes, protocol } = inner;
     const transport = at + headerBytes;
     if (!hasPorts(protocol)) {
-      this.#setAddress(view, at, inner, false, address);
+      this.setAddress(view, at, inner, false, address);
       if (isIcmp(inner) && isEchoReply(inner)) rewriteEchoId(view, transport, port);
     } else if (!isIpv6Number(address)) translateDestination(view, at, transport, protocol, address, port);
     else {
@@ -234,8 +234,8 @@ export class PacketSender {
     }
   }
 
-  /** Replaces the source or destination of a packet without ports. */
-  #setAddress(view: DataView, at: number, inner: PacketHeader, isSource: boolean, address: number): void {
+  /** Replaces the source or destination of a packet without ports, such as an ICMP error. */
+  setAddress(view: DataView, at: number, inner: PacketHeader, isSource: boolean, address: number): void {
     const { addresses } = this.#parts;
     const { headerBytes, protocol } = inner;
     const transport = at + headerBytes;

@@ -13,11 +13,12 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
 import type { FlowSource, OffloadedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { readAddress } from "../../lib/packet/address-words.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { readMap } from "./bpf-batch.js";
 import { clientEnd, FlowKeys, HELD, OF_WIRE, otherEnd, writeTranslation } from "./flow-entries.js";
-import { copyOf, readAddress, sharedWords } from "./host-programs.js";
+import { copyOf, sharedWords } from "./host-programs.js";
 import { flowCopier } from "./kept-flow.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK } from "./seen-clock.js";
 

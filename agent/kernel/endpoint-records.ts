@@ -3,9 +3,9 @@ import type { Acl } from "../../lib/dataplane/acl.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { cookieOfDip } from "../../lib/dataplane/kernel-ports.js";
 import type { KernelEndpoint } from "../../lib/dataplane/offloaded-flow.js";
+import { readAddress, writeAddress } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { CARRIER_LINK, type Hop, LAST_WORD, NOWHERE, ROUTED, writeTranslation } from "./flow-entries.js";
-import { readAddress, writeAddress } from "./host-programs.js";
 import type { EndpointRecord } from "./new-connections.js";
 
 const { endpoint_key: KEY, endpoint: ENDPOINT } = HOST_BPF.structs;

@@ -2,8 +2,8 @@
 import { sourceWord } from "../../lib/dataplane/carried-flows.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { FlowSource, OffloadedFlow } from "../../lib/dataplane/offloaded-flow.js";
+import { writeAddress } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
-import { writeAddress } from "./host-programs.js";
 import type { FrameAddresses } from "./ports/backend-port.js";
 
 const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;

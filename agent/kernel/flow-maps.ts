@@ -21,10 +21,10 @@ import {
 } from "../../lib/dataplane/offloaded-flow.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
-import { isIpv4Words } from "../../lib/packet/address-words.js";
+import { isIpv4Words, readAddress } from "../../lib/packet/address-words.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { readMap } from "./bpf-batch.js";
-import { addressKey, copyOf, type HostPrograms, nameOfKey, readAddress } from "./host-programs.js";
+import { addressKey, copyOf, type HostPrograms, nameOfKey } from "./host-programs.js";
 import { endpointKey, type EndpointRefs, endpointRecords, SourceLists, statsIndexes } from "./endpoint-records.js";
 import { kernelFeatures } from "./features.js";
 import {

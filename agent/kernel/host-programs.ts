@@ -5,7 +5,7 @@
 import type { IpAddress } from "../../lib/core/brands.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { structOf } from "../../lib/dataplane/struct-layout.js";
-import { addressWords } from "../../lib/packet/address-words.js";
+import { addressWords, writeAddress } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { close, mapMemory } from "../../lib/linux/system.js";
 import { type BpfMap, BpfObject, programFile } from "../../lib/linux/bpf/bpf.js";
@@ -177,14 +177,6 @@ export function prefixKey(prefix: string): DataView {
   key.setUint32(PREFIX.bits, Number(bits) + (address.includes(":") ? 0 : 96), true);
   writeAddress(key, PREFIX.address, addressWords(address)!); // the caller passes valid prefixes
   return key;
-}
-
-export function writeAddress(to: DataView, at: number, words: AddressWords): void {
-  for (let word = 0; word < 4; word++) to.setInt32(at + word * 4, words[word]!);
-}
-
-export function readAddress(from: DataView, at: number): AddressWords {
-  return [from.getInt32(at), from.getInt32(at + 4), from.getInt32(at + 8), from.getInt32(at + 12)];
 }
 
 export const copyOf = (view: DataView): DataView =>

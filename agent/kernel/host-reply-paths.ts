@@ -6,16 +6,15 @@ import type { IpAddress } from "../../lib/core/brands.js";
 import { lastPortOf, type RulePorts } from "../../lib/core/rule-ports.js";
 import { LOCAL_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { hostPrefix } from "../../lib/core/prefix.js";
-import { addressWords } from "../../lib/packet/address-words.js";
+import { addressWords, writeAddress } from "../../lib/packet/address-words.js";
 import { interfaceIndex, interfaceNames } from "./network/interfaces.js";
-import { close } from "../../lib/linux/system.js";
+import { close, SystemError } from "../../lib/linux/system.js";
 import { type BpfMap, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { demandMap } from "../../lib/linux/bpf/on-demand.js";
 import { entriesFor } from "./table-share.js";
 import { attachedMaps, HookReconciler, type ProgramFamily, removeFamily } from "./host-hooks.js";
-import { addressKey, mapsOf, prefixKey, writeAddress } from "./host-programs.js";
+import { addressKey, mapsOf, prefixKey } from "./host-programs.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
-import { SystemError } from "../../lib/linux/system.js";
 
 /** Maps that the next process continues to use. The others have the current rules, which each process writes itself. */
 const KEPT_MAPS = ["connections", "further_ways", "direct_callers", "fragments"];

@@ -2,7 +2,7 @@
 import { randomInt } from "node:crypto";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { mixWords } from "../../lib/dataplane/flow-hash.js";
-import { addressWords } from "../../lib/packet/address-words.js";
+import { addressWords, writeAddress } from "../../lib/packet/address-words.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import { inWords, structOf } from "../../lib/dataplane/struct-layout.js";
@@ -10,7 +10,7 @@ import type { AddressWords } from "../../lib/packet/ipv6.js";
 import type { PortLosses } from "../../lib/linux/ports/port.js";
 import { mapMemory } from "../../lib/linux/system.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
-import { prefixKey, writeAddress } from "./host-programs.js";
+import { prefixKey } from "./host-programs.js";
 
 const { structs, lengths, enums, maps: MAPS } = HOST_BPF;
 const { hop: HOP, route: ROUTE } = structs;

@@ -1,9 +1,9 @@
 /** Offloaded flows of a former process. There may be millions, so they stay in the form of the kernel's map. */
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { InheritedFlow } from "../../lib/dataplane/offloaded-flow.js";
+import { readAddress } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { CARRIED_FLOW } from "./flow-entries.js";
-import { readAddress } from "./host-programs.js";
 
 const { flow_key: KEY, flow: FLOW } = HOST_BPF.structs;
 const BYTES = KEY.sizeof + FLOW.sizeof;

@@ -2,8 +2,9 @@
 import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { PortLease } from "../../lib/dataplane/offloaded-flow.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { writeAddress } from "../../lib/packet/address-words.js";
 import { readMap } from "./bpf-batch.js";
-import { copyOf, nameOfKey, writeAddress } from "./host-programs.js";
+import { copyOf, nameOfKey } from "./host-programs.js";
 import type { KernelClock } from "./seen-clock.js";
 
 const KEY = HOST_BPF.structs.lease_key;

@@ -3,10 +3,11 @@ import { HOST_BPF } from "../../lib/dataplane/kernel-layouts.js";
 import type { KernelEndpoint, EndpointStats } from "../../lib/dataplane/offloaded-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { writeAddress } from "../../lib/packet/address-words.js";
 import type { AddressWords } from "../../lib/packet/ipv6.js";
 import { MaglevMaps } from "./maglev-maps.js";
 import { HostAcls } from "./host-acls.js";
-import { nameOfKey, sharedWords, writeAddress } from "./host-programs.js";
+import { nameOfKey, sharedWords } from "./host-programs.js";
 import { UnloggedFlows } from "./unlogged-flows.js";
 
 const { structs, maps: MAPS } = HOST_BPF;

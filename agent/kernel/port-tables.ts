@@ -16,11 +16,12 @@ import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
 import { createShared, openShared } from "../../lib/linux/bpf/on-demand.js";
 import { mapMemory } from "../../lib/linux/system.js";
+import { readAddress, writeAddress } from "../../lib/packet/address-words.js";
 import { clearMap } from "./bpf-batch.js";
 import { SharedSnatTable } from "./snat-table.js";
 import type { FlowMaps } from "./flow-maps.js";
 import { HostAcls } from "./host-acls.js";
-import { nameOfKey, readAddress, writeAddress } from "./host-programs.js";
+import { nameOfKey } from "./host-programs.js";
 import { idleMs, type KernelClock, seenNow, SYSTEM_CLOCK, toSeen } from "./seen-clock.js";
 
 const { structs, lengths, maps: MAPS } = HOST_BPF;

@@ -11,8 +11,8 @@ import {
   cookieOfSession,
 } from "../../lib/dataplane/kernel-ports.js";
 import { NAT_TIMEOUTS } from "../../lib/dataplane/layouts.js";
+import { readAddress, writeAddress } from "../../lib/packet/address-words.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
-import { readAddress, writeAddress } from "./host-programs.js";
 import { idleMs, type KernelClock, seenNow, toSeen } from "./seen-clock.js";
 
 const { structs, enums, lengths } = HOST_BPF;

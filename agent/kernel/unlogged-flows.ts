@@ -8,10 +8,11 @@ import { dipOfCookie } from "../../lib/dataplane/kernel-ports.js";
 import type { UnloggedFlow } from "../../lib/dataplane/offloaded-flow.js";
 import { inWords } from "../../lib/dataplane/struct-layout.js";
 import { BpfMap } from "../../lib/linux/bpf/bpf.js";
+import { readAddress } from "../../lib/packet/address-words.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { readMap } from "./bpf-batch.js";
 import { CARRIER_LINK, LAST_WORD } from "./flow-entries.js";
-import { readAddress, sharedWords } from "./host-programs.js";
+import { sharedWords } from "./host-programs.js";
 import { idleMs } from "./seen-clock.js";
 
 const { flow_key: KEY, pending_flow: PENDING, endpoint_key: ENDPOINT, tcp_state: TCP_STATE } = HOST_BPF.structs;

@@ -35,6 +35,7 @@
  * has no key of another host. The receiver accepts it, like the packets of the flow, only from the outer source that a
  * MUX has named as the peer of this flow.
  */
+import { readAddress, writeAddress } from "../packet/address-words.js";
 import { getLong, setLong } from "./long.js";
 import { SIP_KEY_BYTES, SIP_TAG_BYTES, isEqualTag, sipHash128 } from "./sip-hash.js";
 import type { AddressWords } from "../packet/ipv6.js";
@@ -98,7 +99,7 @@ export function writeFastpathMessage(
 ): void {
   const view = new DataView(arena.buffer, arena.byteOffset + at, FASTPATH_MESSAGE_BYTES);
   writeFlow(view, message.kind, message, 0);
-  setAddress(view, 44, message.peerLocator);
+  writeAddress(view, 44, message.peerLocator);
   view.setUint32(60, 0);
   view.setUint32(64, message.dipId);
   view.setUint32(68, message.peerDipId);
@@ -124,7 +125,7 @@ export function readFastpathMessage(bytes: Uint8Array, hostKey: Uint8Array): Fas
   return {
     kind,
     ...flow,
-    peerLocator: getAddress(view, 44),
+    peerLocator: readAddress(view, 44),
     dipId: view.getUint32(64),
     peerDipId: view.getUint32(68),
     muxId: view.getUint32(72),
@@ -154,8 +155,8 @@ function writeFlow(view: DataView, kind: number, flow: FastpathFlow, asks: numbe
   view.setUint8(5, flow.end);
   view.setUint8(6, flow.protocol);
   view.setUint8(7, asks);
-  setAddress(view, 8, flow.source);
-  setAddress(view, 24, flow.destination);
+  writeAddress(view, 8, flow.source);
+  writeAddress(view, 24, flow.destination);
   view.setUint16(40, flow.sourcePort);
   view.setUint16(42, flow.destinationPort);
 }
@@ -166,20 +167,9 @@ function readFlow(view: DataView): FastpathFlow | null {
   return {
     end,
     protocol: view.getUint8(6),
-    source: getAddress(view, 8),
+    source: readAddress(view, 8),
     sourcePort: view.getUint16(40),
-    destination: getAddress(view, 24),
+    destination: readAddress(view, 24),
     destinationPort: view.getUint16(42),
   };
 }
-
-function setAddress(view: DataView, at: number, words: AddressWords): void {
-  for (let word = 0; word < 4; word++) view.setInt32(at + word * 4, words[word]!); // `words` has four elements
-}
-
-const getAddress = (view: DataView, at: number): AddressWords => [
-  view.getInt32(at),
-  view.getInt32(at + 4),
-  view.getInt32(at + 8),
-  view.getInt32(at + 12),
-];

@@ -30,6 +30,7 @@
  * (T3) An orphaned flow's entry is removed only if it points to this DIP's locator. A UDP flow also keeps its entry
  * while its member accepts new flows of the rule, and a TCP connection while a newer one on its ports is pending.
  */
+import { readAddress, writeAddress } from "../packet/address-words.js";
 
 /** UDP source and destination port of the messages of `host-message.ts`. */
 export const HOST_MESSAGE_PORT = 46_803;
@@ -56,10 +57,8 @@ export function writeFlowList(flows: readonly ReportedFlow[]): DataView {
   view.setUint32(0, flows.length);
   flows.forEach(({ remote, vip, remotePort, vipPort, protocol }, index) => {
     const at = HEAD_BYTES + index * FLOW_BYTES;
-    for (let word = 0; word < 4; word++) {
-      view.setInt32(at + word * 4, remote[word]!); // four words, as below
-      view.setInt32(at + 16 + word * 4, vip[word]!);
-    }
+    writeAddress(view, at, remote);
+    writeAddress(view, at + 16, vip);
     view.setUint16(at + 32, remotePort);
     view.setUint16(at + 34, vipPort);
     view.setUint32(at + 36, protocol);
@@ -73,18 +72,11 @@ export function readFlowList(view: DataView): readonly ReportedFlow[] | null {
   return Array.from({ length: view.getUint32(0) }, (_, index): ReportedFlow => {
     const at = HEAD_BYTES + index * FLOW_BYTES;
     return {
-      remote: wordsAt(view, at),
-      vip: wordsAt(view, at + 16),
+      remote: readAddress(view, at),
+      vip: readAddress(view, at + 16),
       remotePort: view.getUint16(at + 32),
       vipPort: view.getUint16(at + 34),
       protocol: view.getUint32(at + 36),
     };
   });
 }
-
-const wordsAt = (view: DataView, at: number): FourWords => [
-  view.getInt32(at),
-  view.getInt32(at + 4),
-  view.getInt32(at + 8),
-  view.getInt32(at + 12),
-];
