@@ -3,6 +3,7 @@
  * varies between responses, because each new reason is logged.
  */
 import { decode, type DecodedPacket, encode, RECURSION_DESIRED, type RecordType } from "dns-packet";
+import { orNull } from "../../lib/core/errors.js";
 import { hex } from "../../lib/core/hex.js";
 import {
   afterHead,
@@ -103,11 +104,7 @@ function dns({ query, queryType = "A" }: HealthCheckItem, _address: string, id: 
 }
 
 function decodeDns(bytes: Uint8Array): (DecodedPacket & { readonly rcode?: string }) | null {
-  try {
-    return decode(Buffer.from(bytes));
-  } catch {
-    return null;
-  }
+  return orNull(() => decode(Buffer.from(bytes)));
 }
 
 const redis: ExchangeOf = ({ expectText }, _address, _id, login) => ({

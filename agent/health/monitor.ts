@@ -167,7 +167,9 @@ export class HealthMonitor {
    */
   takeFailedFormer(): readonly DipId[] {
     const former = [...this.#members].filter(([, { removedMs }]) => removedMs !== null);
-    const alive = new Set(former.filter(([, member]) => !hasFailed(member)).map(([, { check }]) => check.dipId));
+    const alive = new Set(
+      former.filter(([, member]) => !isFailure(member.verdict)).map(([, { check }]) => check.dipId),
+    );
     const failed = former.filter(([, { check }]) => !alive.has(check.dipId));
     for (const [key] of failed) this.#members.delete(key);
     return failed.map(([, { check }]) => check.dipId);
@@ -267,7 +269,7 @@ export class HealthMonitor {
     const mayBeUp = member.verdict === "passing" || (member.verdict === null && member.isInherited);
     if (mayBeUp && -member.run < unhealthyThreshold) return; // (M4)
     member.failureReason = outcome.reason;
-    if (!hasFailed(member) || isFirst || member.sameFailures >= unhealthyThreshold) member.verdict = failure; // (M5)
+    if (!isFailure(member.verdict) || isFirst || member.sameFailures >= unhealthyThreshold) member.verdict = failure; // (M5)
   }
 }
 
@@ -297,7 +299,8 @@ function restart(member: Member, nowMs: number): void {
   member.isFirst = true;
 }
 
-const hasFailed = ({ verdict }: Member): boolean => verdict !== null && verdict !== "passing" && verdict !== "pending";
+export const isFailure = (verdict: HealthVerdict | null): boolean =>
+  verdict !== null && verdict !== "passing" && verdict !== "pending";
 
 function stateOf(member: Member): MemberHealth | null {
   const { check, shown, removedMs } = member;

@@ -16,8 +16,8 @@
  */
 import type { DipId } from "../../lib/core/brands.js";
 import type { GateCommands } from "../../lib/dataplane/host-items.js";
-import type { MemberRole, HealthVerdict } from "../../lib/dataplane/member-facts.js";
-import type { CheckResult, ShownVerdict } from "./monitor.js";
+import type { MemberRole } from "../../lib/dataplane/member-facts.js";
+import { type CheckResult, isFailure, type ShownVerdict } from "./monitor.js";
 
 /** (C4) Back-off in ms, which doubles from `first` to `max`. It is reset once the member has served for `max`. */
 const PAUSE_MS = { first: 5_000, max: 60_000 };
@@ -61,9 +61,6 @@ export interface RoleActions {
 interface Run extends Role {
   readonly stop: (why: "timeout" | "switch") => void;
 }
-
-const isFailure = (verdict: HealthVerdict | null): boolean =>
-  verdict !== null && verdict !== "passing" && verdict !== "pending";
 
 const hasPassed = ({ verdict, last }: CheckResult): boolean => verdict === "passing" && last === "success";
 

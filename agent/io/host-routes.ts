@@ -31,7 +31,7 @@ import type { AddressWords } from "../../lib/packet/ipv6.js";
 import type { Clock, Log } from "../../lib/runtime/env.js";
 import type { LinuxIoConfig } from "../config.js";
 import { ingressNics } from "./ingress-nics.js";
-import { ALL_ADDRESSES, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
+import { ALL_ADDRESSES, hostPrefix, parsePrefix, prefixContains } from "../../lib/core/prefix.js";
 import { shellWord } from "../../lib/core/quoting.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { HairpinRoutes, servedIn, type ServedVip } from "./hairpin-routes.js";
@@ -371,8 +371,6 @@ export function muxesIn(items: readonly HostItem[]): Pick<RouteInput, "muxes" | 
 }
 
 const familyOfPrefix = (prefix: string): Family => (prefix.includes(":") ? "ipv6" : "ipv4");
-
-const hostPrefix = (address: IpAddress): string => `${address}/${familyOf(address) === "ipv6" ? 128 : 32}`;
 
 /** Returns the hops for packets of this family. */
 function hopsOf(nextHops: readonly NextHop[], family: Family): readonly Hop[] {

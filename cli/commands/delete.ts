@@ -1,13 +1,13 @@
 /** `ananta delete TYPE NAME...`, `TYPE -l SELECTOR` or `-f FILE`: deletes all of the objects, or none. */
 import { Command, Option } from "commander";
 import { DEFAULT_TENANT, isKind, KIND_WORDS } from "../../lib/objects/kinds.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
 import type { Context } from "../context.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import {
   countProblems,
   fileText,
   inTenant,
-  isRecord,
   problemLine,
   readManifests,
   type ManifestObject,
@@ -90,8 +90,8 @@ function deletionOf(
   problems: ProblemLine[],
 ): readonly Deletion[] {
   const value = inTenant(written, tenant);
-  const fields = isRecord(value) ? value : {};
-  const metadata = isRecord(fields["metadata"]) ? fields["metadata"] : {};
+  const fields = isMapping(value) ? value : {};
+  const metadata = isMapping(fields["metadata"]) ? fields["metadata"] : {};
   const { kind } = fields;
   const { name, tenant: own = DEFAULT_TENANT } = metadata;
   if (!isKind(kind)) problems.push(problemLine(source, { path: "kind", message: `use ${KIND_WORDS}` }));

@@ -4,6 +4,7 @@ import { formatProblem, parsePath, type PathKey, type Problem, show } from "../.
 import { API_VERSION, type ApplyObject, DEFAULT_TENANT } from "../../lib/objects/kinds.js";
 import { validateDocument } from "../../lib/documents/schema.js";
 import { asStated } from "../../lib/objects/port-limit.js";
+import { isMapping } from "../../lib/objects/unchecked.js";
 import { UsageError } from "../terminal/exit-codes.js";
 import type { Files } from "../terminal/shell.js";
 import { type ReadDocument, VALUES_MAX, readDocuments } from "./documents.js";
@@ -186,12 +187,9 @@ export function checkManifests(objects: readonly ManifestObject[], tenant: strin
 
 /** Sets the tenant from --tenant where a document names none. */
 export function inTenant(value: unknown, tenant: string | null): unknown {
-  if (tenant === null || tenant === DEFAULT_TENANT || !isRecord(value) || !isRecord(value["metadata"])) return value;
+  if (tenant === null || tenant === DEFAULT_TENANT || !isMapping(value) || !isMapping(value["metadata"])) return value;
   return { ...value, metadata: { tenant, ...value["metadata"] } };
 }
-
-export const isRecord = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
 
 /** Text such as "3 problems in 2 files" or "1 problem in web.yaml". */
 export function countProblems(problems: readonly ProblemLine[], paths: readonly string[], fileCount: number): string {

@@ -5,7 +5,7 @@
  */
 import type { IncomingMessage } from "node:http";
 import { Agent, request, type RequestOptions } from "node:https";
-import { AnantaError } from "../../lib/core/errors.js";
+import { AnantaError, orNull } from "../../lib/core/errors.js";
 import { ApiError, type KubernetesApi, messageOf, type PatchType, WATCH_SECONDS, type WatchEvent } from "./api.js";
 
 /** Idle timeout in ms of a request. */
@@ -111,9 +111,5 @@ async function textOf(response: IncomingMessage): Promise<string> {
 
 /** Returns the message in an error response: a `Status` in JSON from the API server, or any text from a proxy. */
 function reasonIn(text: string): string {
-  try {
-    return (JSON.parse(text) as { message?: string }).message ?? text;
-  } catch {
-    return text.slice(0, 200);
-  }
+  return orNull(() => (JSON.parse(text) as { message?: string }).message ?? text) ?? text.slice(0, 200);
 }

@@ -7,7 +7,6 @@
  * (K2) The copy is not used if the MUX has not run for `AGE_MAX_MS`, or has left the pool since.
  * (K3) After a disk failure the copy is no longer written, and the MUX keeps running.
  */
-import type { AbstractBatchOptions } from "abstract-level";
 import { AnantaError } from "../../lib/core/errors.js";
 import { utf8 } from "../../lib/core/utf8.js";
 import type { TableDelta } from "../../lib/dataplane/contract.js";
@@ -15,7 +14,7 @@ import { type MuxChange, type MuxItem, muxItemKey, muxStoreKey, muxStoreKeyOf } 
 import type { Position } from "../../lib/dataplane/projection-receiver.js";
 import { ProjectionStore, type StoreKey } from "../../lib/dataplane/projection-store.js";
 import { decodeChecked, encodeChecked } from "../../lib/runtime/checked-json.js";
-import type { Env, Store, Timer } from "../../lib/runtime/env.js";
+import { type Env, type Store, SYNCED, type Timer } from "../../lib/runtime/env.js";
 import { RangePages, rangesOfPage } from "./range-pages.js";
 
 /** Delay in ms before a write, because the view changes in bursts. */
@@ -31,8 +30,6 @@ const AGE_MAX_MS = 86_400_000;
 const RECORDS_PER_WRITE = 256;
 /** Number of SNAT ranges in one write, also about a millisecond of work. */
 const RANGES_PER_WRITE = 16_384;
-/** Write option for fsync. abstract-level does not declare it, but all implementations in use support it. */
-const SYNCED: { readonly sync: true } & AbstractBatchOptions<Uint8Array, Uint8Array> = { sync: true };
 /** Number of tries to open a locked store. After a restart by `RenewingMux`, the old MUX may still write to it. */
 const OPEN_ATTEMPTS = 40;
 const OPEN_PAUSE_MS = 25;

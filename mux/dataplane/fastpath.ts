@@ -18,6 +18,7 @@
  * causes few messages, and their rate is limited, so sending them may allocate memory.
  */
 import { assert } from "../../lib/core/assert.js";
+import { entryOf } from "../../lib/core/maps.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import {
   FASTPATH_ADDRESS,
@@ -296,12 +297,7 @@ export class Fastpath {
       this.#keys.clear();
     }
     if (master === null) return null;
-    let key = this.#keys.get(hostId);
-    if (key === undefined) {
-      key = fastpathHostKey(master, hostId);
-      this.#keys.set(hostId, key);
-    }
-    return key;
+    return entryOf(this.#keys, hostId, () => fastpathHostKey(master, hostId));
   }
 
   #locator(dipSlot: number): AddressWords {

@@ -4,6 +4,7 @@
  * look-up per packet.
  */
 import type { PoolId } from "../../lib/core/brands.js";
+import { entryOf } from "../../lib/core/maps.js";
 import { buildMaglevTable, maglevSize } from "../../lib/dataplane/maglev.js";
 import {
   MEMBER_DOWN,
@@ -146,11 +147,6 @@ export class PoolTable {
 
   /** Returns the pool's object, and creates it if necessary. */
   #ref(poolId: PoolId): Pool {
-    let pool = this.#pools.get(poolId);
-    if (pool === undefined) {
-      pool = new Pool(poolId);
-      this.#pools.set(poolId, pool);
-    }
-    return pool;
+    return entryOf(this.#pools, poolId, () => new Pool(poolId));
   }
 }

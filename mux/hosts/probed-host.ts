@@ -12,6 +12,7 @@
  * (H3) A host whose agent has sent a farewell is good for `FAREWELL_MS`, or until its next agent has answered.
  *      That agent is only late meanwhile.
  */
+import { bitCount } from "../../lib/core/bytes.js";
 import { type AgentState, isAbsent } from "../../lib/dataplane/host-probe.js";
 import { AgentLateness } from "./agent-lateness.js";
 import { HostTunnel } from "./host-tunnel.js";
@@ -195,9 +196,3 @@ export class ProbedHost {
 
 /** Number of zeros below the lowest one, 0 to 31. */
 const zerosBelow = (bits: number): number => (bits === 0 ? 0 : 31 - Math.clz32(bits & -bits));
-
-function bitCount(bits: number): number {
-  let count = 0;
-  for (let left = bits; left !== 0; left &= left - 1) count++;
-  return count;
-}

@@ -5,6 +5,7 @@ import type { ApiObject } from "../../lib/client/object-client.js";
 import { hex } from "../../lib/core/hex.js";
 import { protocolName } from "../../lib/documents/wire.js";
 import { ananta } from "../../proto/gen/wire.js";
+import { protocolNumber } from "../../lib/objects/vip.js";
 import type { Env, Method } from "../../lib/runtime/env.js";
 import { metadataOf, statusOf, vipSpecOf } from "../../lib/client/message-parts.js";
 
@@ -189,7 +190,7 @@ export class ManagerApi {
     },
     limits: CallLimits & { readonly first: number },
   ): Promise<readonly PortBlock[]> {
-    const request = { ...wanted, tenant: "default", protocol: wireProtocol(wanted.protocol) };
+    const request = { ...wanted, tenant: "default", protocol: protocolNumber(wanted.protocol) };
     return (await this.#change(session, snat.allocate, request, limits)).blocks.map(portBlock);
   }
 
@@ -203,7 +204,7 @@ export class ManagerApi {
     },
     limits: CallLimits & { readonly first: number },
   ): Promise<void> {
-    const blocks = returned.blocks.map((block) => ({ ...block, protocol: wireProtocol(block.protocol) }));
+    const blocks = returned.blocks.map((block) => ({ ...block, protocol: protocolNumber(block.protocol) }));
     await this.#change(session, snat.release, { ...returned, tenant: "default", blocks }, limits);
   }
 
@@ -243,8 +244,6 @@ const callOptions = ({ deadlineMs, ...others }: CallLimits & { readonly first?: 
   timeoutMs: deadlineMs,
   ...others,
 });
-
-const wireProtocol = (protocol: TransportProtocol): 6 | 17 => (protocol === "tcp" ? 6 : 17);
 
 const portBlock = (block: ananta.v1.RangeBlock): PortBlock => ({
   vip: block.vip,

@@ -58,7 +58,7 @@ export interface CopyRoute {
   readonly packetBytes: number;
 }
 
-const isIpv4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // length is 4
+export const isFamily4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // length is 4
 
 export class CopyWriter {
   readonly #route: CopyRoute;
@@ -74,8 +74,8 @@ export class CopyWriter {
 
   constructor(route: CopyRoute) {
     this.#route = route;
-    this.#isIpv4 = isIpv4(route.target);
-    this.#hasIpv6Tunnel = !isIpv4(route.tunnel?.destination ?? route.target);
+    this.#isIpv4 = isFamily4(route.target);
+    this.#hasIpv6Tunnel = !isFamily4(route.tunnel?.destination ?? route.target);
     this.#toBackend = { ...route, isToBackend: true };
     this.#fromBackend = { ...route, isToBackend: false };
   }

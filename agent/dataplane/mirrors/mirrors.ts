@@ -14,9 +14,9 @@ import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { parseUtcTime } from "../../../lib/core/utc-time.js";
 import type { HostDipItem, HostMirrorItem } from "../../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
-import { addressWords, isIpv4Words } from "../../../lib/packet/address-words.js";
+import { addressWords } from "../../../lib/packet/address-words.js";
 import type { TunnelFormat } from "../../../lib/packet/tunnel.js";
-import { CopyWriter } from "./copy-writer.js";
+import { CopyWriter, isFamily4 } from "./copy-writer.js";
 import { COPY_SOURCES, isCopy } from "./is-copy.js";
 import type { MirrorTable } from "./mirror-table.js";
 
@@ -278,5 +278,3 @@ export class Mirrors {
     this.#options.watch(dipIds);
   }
 }
-
-const isFamily4 = (words: Int32Array): boolean => isIpv4Words(words[0]!, words[1]!, words[2]!); // length is 4

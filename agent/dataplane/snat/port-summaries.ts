@@ -1,5 +1,6 @@
 /** Sums over all SNAT ports of the host, for requests of ports and for reports. Not for the packet path. */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
+import { bitCount } from "../../../lib/core/bytes.js";
 import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
 import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -71,8 +72,8 @@ export class PortSummaries {
     const inUse = new Uint32Array(sets.length);
     const onHold = new Uint32Array(sets.length);
     ranges.visit((record) => {
-      inUse[setOf[record]!]! += bitsOf(live[record]!); // one bit per port
-      onHold[setOf[record]!]! += bitsOf(closed[record]! & ~live[record]!);
+      inUse[setOf[record]!]! += bitCount(live[record]!); // one bit per port
+      onHold[setOf[record]!]! += bitCount(closed[record]! & ~live[record]!);
     });
     return sets.flatMap((set, at) => {
       if (set === undefined) return [];
@@ -119,11 +120,4 @@ export class PortSummaries {
     });
     return demands;
   }
-}
-
-/** Number of bits that are set in a byte. */
-function bitsOf(byte: number): number {
-  let count = 0;
-  for (let left = byte; left !== 0; left &= left - 1) count++;
-  return count;
 }

@@ -1,6 +1,7 @@
 /** Reads the name of a container from the files of Docker and Podman. Only root may read them. */
 import { readFileSync } from "node:fs";
 import { z } from "zod";
+import { orNull } from "../../../lib/core/errors.js";
 
 const ofDocker = z.object({ Name: z.string() });
 const ofPodman = z.array(z.object({ id: z.string(), names: z.array(z.string()).default([]) }));
@@ -22,9 +23,5 @@ export function containerName(id: string, folder = "/var/lib"): string {
 }
 
 function read<Content>(path: string, schema: z.ZodType<Content>): Content | undefined {
-  try {
-    return schema.parse(JSON.parse(readFileSync(path, "utf8")));
-  } catch {
-    return undefined;
-  }
+  return orNull(() => schema.parse(JSON.parse(readFileSync(path, "utf8")))) ?? undefined;
 }

@@ -6,6 +6,7 @@
  * cases, such as a reused process id, end when the cache expires.
  */
 import { readdirSync, readFileSync } from "node:fs";
+import { orNull } from "../../../lib/core/errors.js";
 import { type Owner, ownerIn, ownersIn } from "./cgroups.js";
 
 /** Time in ms for which a new process may still change its namespace. */
@@ -62,11 +63,7 @@ export class NamespaceOwners {
 
 /** Reads a file of /proc/PID. Returns "" if the process has ended. */
 function read(pid: number | "self", file: string): string {
-  try {
-    return readFileSync(`/proc/${pid}/${file}`, "latin1");
-  } catch {
-    return "";
-  }
+  return orNull(() => readFileSync(`/proc/${pid}/${file}`, "latin1")) ?? "";
 }
 
 /** Start time in clock ticks: field 22 of proc_pid_stat(5), the 20th after the name. NaN: the process has ended. */

@@ -2,6 +2,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import type { IpAddress } from "../../../lib/core/brands.js";
+import { orNull } from "../../../lib/core/errors.js";
 import { ifNameToIndex } from "../../../lib/linux/system.js";
 
 export const interfaceNames = (): readonly string[] =>
@@ -16,18 +17,10 @@ export const addressesOf = (name: string): readonly IpAddress[] =>
 
 /** Returns a setting of IPv4 of an interface, or of "all"; 0 if the interface has disappeared. */
 export function ipv4Setting(name: string, setting: "rp_filter" | "arp_announce"): number {
-  try {
-    return Number(readFileSync(`/proc/sys/net/ipv4/conf/${name}/${setting}`, "latin1"));
-  } catch {
-    return 0;
-  }
+  return orNull(() => Number(readFileSync(`/proc/sys/net/ipv4/conf/${name}/${setting}`, "latin1"))) ?? 0;
 }
 
 /** True if IPv4 multipath routes skip next hops that do not answer ARP, or if the kernel has no multipath. */
 export function avoidsSilentRouters(): boolean {
-  try {
-    return Number(readFileSync("/proc/sys/net/ipv4/fib_multipath_use_neigh", "latin1")) === 1;
-  } catch {
-    return true;
-  }
+  return orNull(() => Number(readFileSync("/proc/sys/net/ipv4/fib_multipath_use_neigh", "latin1")) === 1) ?? true;
 }

@@ -3,6 +3,7 @@ import { lookup } from "node:dns/promises";
 import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
+import { orNull } from "../../../lib/core/errors.js";
 import { addressWords, formatWords, isIpv4Words } from "../../../lib/packet/address-words.js";
 
 /**
@@ -53,11 +54,7 @@ export class OwnDestinations {
 }
 
 function textOf(file: string): string {
-  try {
-    return readFileSync(file, "utf8");
-  } catch {
-    return ""; // not every system has it
-  }
+  return orNull(() => readFileSync(file, "utf8")) ?? ""; // not every system has it
 }
 
 /** Addresses of the name servers in a resolv.conf(5). */

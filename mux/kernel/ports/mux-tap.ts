@@ -51,9 +51,9 @@ export class MuxTap {
 
   /** Returns why no packet can arrive, or null. Call it after `restore`. */
   problem(network: Pick<HostNetwork, "view" | "refresh">): string | null {
-    const isDown = (): boolean => network.view.linkAt(this.index)?.isUp === false;
-    if (isDown()) network.refresh(); // the view may be older than `restore`
-    return isDown() ? `the MUX's device ${TAP} stays down; try: ip link set ${TAP} up` : null;
+    return this.#device.staysDown(network) !== null
+      ? `the MUX's device ${TAP} stays down; try: ip link set ${TAP} up`
+      : null;
   }
 
   close(): void {
