@@ -1,8 +1,9 @@
 /** Answers questions of the Managers about flows (`proto/ananta/v1/flows.proto`). */
 import { ananta } from "../../proto/gen/wire.js";
 import { pick } from "../../lib/core/present.js";
+import type { FlowSide } from "../../lib/dataplane/contract.js";
 import type { FiveTuple } from "../../lib/packet/five-tuple.js";
-import type { FlowSide, HostFlow } from "../dataplane/records/flow-record.js";
+import type { HostFlow } from "../dataplane/records/flow-record.js";
 import type { FlowFilter, FoundFlows } from "../dataplane/records/flow-search.js";
 import { FLOW_END_CODES } from "../../lib/control/flow-end-codes.js";
 

@@ -25,10 +25,9 @@ import { Follower, type FollowerStatus } from "../../lib/projection/follower.js"
 import { HOST_ITEMS } from "../../lib/projection/host-item-codec.js";
 import { encodeBlock, rangesOf } from "../../lib/projection/range-block.js";
 import type { AgentConfig } from "../config.js";
+import type { AgentDataplane } from "../dataplane/agent-dataplane.js";
 import type { MemberRoles } from "../health/member-roles.js";
 import type { MemberHealth } from "../health/monitor.js";
-import type { SnatDemand } from "../dataplane/snat/port-demand.js";
-import type { RangeRef } from "../dataplane/snat/snat-ports.js";
 import type { FlowFilter as FlowSearch, FoundFlows } from "../dataplane/records/flow-search.js";
 import type { VipTraffic } from "../dataplane/records/vip-traffic.js";
 import type { MemberGates } from "../dataplane/tables/member-gates.js";
@@ -53,11 +52,9 @@ type Stream = ReplicaStream<ToManager>;
 const FOLLOW: Method<ToManager, FromManager> = methodOf(ananta.v1.AgentService, "follow", ananta.v1);
 
 /** Functions of the agent's data plane that the control side uses. */
-export interface HostSnat extends RangeStops, ReportedPorts {
-  snatDemand(nowMs: number): readonly SnatDemand[];
-  releasableRanges(nowMs: number, idleMs: number): readonly RangeRef[];
-  returnableRanges(): readonly RangeRef[];
-}
+export type HostSnat = RangeStops &
+  ReportedPorts &
+  Pick<AgentDataplane, "snatDemand" | "releasableRanges" | "returnableRanges">;
 
 export interface ManagerClientOptions {
   readonly env: Env;

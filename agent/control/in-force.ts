@@ -21,7 +21,6 @@ import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Tables } from "../../lib/dataplane/contract.js";
 import type { HostChange, HostItem, HostRangeItem } from "../../lib/dataplane/host-items.js";
-import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
 import {
   comparePositions,
   tableIndexOf,
@@ -29,6 +28,7 @@ import {
   type ReceivedDelta,
 } from "../../lib/dataplane/projection-receiver.js";
 import type { Log } from "../../lib/runtime/env.js";
+import type { AgentDataplane } from "../dataplane/agent-dataplane.js";
 import { isHeldFor, rangeName, type HeldRange } from "./held-range.js";
 import type { HeldRanges } from "./held-ranges.js";
 import { HostView } from "./host-view.js";
@@ -36,10 +36,7 @@ import { HostView } from "./host-view.js";
 type RangeName = Pick<HeldRange, "vip" | "protocol" | "range">;
 
 /** Functions of the data plane that stop single ranges. */
-export interface RangeStops {
-  stopRange(vip: IpAddress, protocol: PortProtocol, range: number): boolean;
-  resumeRange(vip: IpAddress, protocol: PortProtocol, range: number): void;
-}
+export type RangeStops = Pick<AgentDataplane, "stopRange" | "resumeRange">;
 
 type Work =
   | { readonly kind: "update"; readonly received: ReceivedDelta<HostItem> }

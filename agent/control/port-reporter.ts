@@ -3,13 +3,11 @@
  * every third heartbeat of a replica, on both streams, so that the leader gets those of all hosts. A lost report needs
  * no repetition, because the next one is complete. The report also says whether the host can forward packets.
  */
-import type { VipId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import type { ananta } from "../../proto/gen/wire.js";
 import type { ReplicaStream } from "../../lib/control/dual-stream.js";
 import type { Env } from "../../lib/runtime/env.js";
-import type { DipWithoutPorts } from "../dataplane/snat/without-ports.js";
-import type { PortUse } from "../dataplane/snat/port-summaries.js";
+import type { AgentDataplane } from "../dataplane/agent-dataplane.js";
 
 type Stream = ReplicaStream<ananta.v1.AgentToManager.$Properties>;
 
@@ -23,11 +21,7 @@ const FRESH_MS = 1_000;
 /** Maximum number of lines that the protocol allows. A host has one line per DIP, VIP and protocol. */
 const LINES_MAX = 4_096;
 
-export interface ReportedPorts {
-  portsInUse(): readonly PortUse[];
-  withoutPorts(nowMs: number): readonly DipWithoutPorts[];
-  otherRegionBytes(): readonly { readonly vipId: VipId; readonly bytes: number }[];
-}
+export type ReportedPorts = Pick<AgentDataplane, "portsInUse" | "withoutPorts" | "otherRegionBytes">;
 
 export class PortReporter {
   readonly #env: Pick<Env, "clock" | "certificateExpiresAtMs" | "certificateLifetimeMs">;

@@ -21,15 +21,10 @@ import type { DipId } from "../../lib/core/brands.js";
 import type { Random } from "../../lib/core/random.js";
 import { BACKOFF, backoffMs } from "../../lib/core/retry.js";
 import type { PortProtocol } from "../../lib/dataplane/mux-items.js";
+import type { PortDemand } from "../dataplane/snat/port-summaries.js";
 
 /** State of the ports of one DIP and protocol in the data plane. */
-export interface ReserveDemand {
-  readonly dipId: DipId;
-  readonly protocol: PortProtocol;
-  readonly portsOwned: number;
-  /** Free ports for the destination that has the fewest left. */
-  readonly portsFree: number;
-  readonly newFlowsPerSecond: number;
+export interface ReserveDemand extends Readonly<PortDemand> {
   /** Number of flows that wait for a port. */
   readonly waiting: number;
   /** Group of outbound VIPs (lib/core/destinations.ts). Absent: 0. */

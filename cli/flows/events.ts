@@ -1,7 +1,8 @@
 /** [pure] The timeline of a flow, and the hops on its path with the packets that each has seen. */
+import type { FlowSide } from "../../lib/dataplane/contract.js";
 import type { Connection } from "./connections.js";
 import { formatEnd } from "./five-tuple.js";
-import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
+import { type FlowRecord, wasReset, wasReturned } from "./record.js";
 import { returnText, secondsText } from "./verdict.js";
 import { FlowEnd } from "../../lib/control/flow-end-codes.js";
 
@@ -53,7 +54,7 @@ export interface Hop {
 
 const packetsText = (count: number): string => `${count} packet${count === 1 ? "" : "s"}`;
 
-const sent = ({ packets, bytes, repeated }: SideRecord): string =>
+const sent = ({ packets, bytes, repeated }: FlowSide): string =>
   `sent ${packetsText(packets)}, ${bytes} bytes${repeated === 0 ? "" : `, ${repeated} of the packets again`}`;
 
 /**

@@ -1,23 +1,10 @@
 /** Record of a flow as the commands use it: all fields present, times in ms since 1970. */
 import { ananta } from "../../proto/gen/wire.js";
 import { pick } from "../../lib/core/present.js";
+import type { FlowSide } from "../../lib/dataplane/contract.js";
 import { type Flow, formatEnd, formatFlow } from "./five-tuple.js";
 import { timeText } from "../terminal/times.js";
 import { FlowEnd, flowEndOf } from "../../lib/control/flow-end-codes.js";
-
-export interface SideRecord {
-  readonly packets: number;
-  /** Bytes of IP packets, with their headers. */
-  readonly bytes: number;
-  /** Time of the first payload byte; null: this side sent no payload. */
-  readonly firstByteAtMs: number | null;
-  readonly lastPacketAtMs: number | null;
-  readonly repeated: number;
-  readonly repeatedBytes: number;
-  /** Packets that this side has sent since the other side's last packet. */
-  readonly unanswered: number;
-  readonly hasClosed: boolean;
-}
 
 export interface FlowRecord {
   readonly flow: Flow;
@@ -47,8 +34,8 @@ export interface FlowRecord {
   readonly idleMs: number;
   readonly longestPauseMs: number;
   readonly longestPauseEndAtMs: number;
-  readonly client: SideRecord;
-  readonly server: SideRecord;
+  readonly client: FlowSide;
+  readonly server: FlowSide;
   readonly dropped: number;
   /** Captures that hold packets of the flow. */
   readonly captures: readonly string[];
@@ -61,7 +48,7 @@ function tupleOf(tuple: ananta.v1.FiveTuple | null | undefined): Flow {
 
 const timeOf = (ms: number): number | null => (ms === 0 ? null : ms);
 
-const sideOf = (side: ananta.v1.FlowSide): SideRecord => ({
+const sideOf = (side: ananta.v1.FlowSide): FlowSide => ({
   packets: side.packets,
   bytes: side.bytes,
   firstByteAtMs: timeOf(side.firstByteAtMs),
@@ -107,7 +94,7 @@ export const lastEventMs = ({ firstPacketAtMs, endedAtMs, client, server }: Flow
 
 const orNull = (ms: number | null): string | null => (ms === null ? null : timeText(ms));
 
-const sideDocument = (side: SideRecord): Readonly<Record<string, unknown>> => ({
+const sideDocument = (side: FlowSide): Readonly<Record<string, unknown>> => ({
   packets: side.packets,
   bytes: side.bytes,
   firstByteAt: orNull(side.firstByteAtMs),

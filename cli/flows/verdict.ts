@@ -3,7 +3,8 @@
  * answering. The order of the checks matters: a client that gives up closes its connection, but the cause is the
  * missing answer.
  */
-import { type FlowRecord, type SideRecord, wasReset, wasReturned } from "./record.js";
+import type { FlowSide } from "../../lib/dataplane/contract.js";
+import { type FlowRecord, wasReset, wasReturned } from "./record.js";
 import { FlowEnd } from "../../lib/control/flow-end-codes.js";
 
 /**
@@ -126,7 +127,7 @@ function missingAnswer(record: FlowRecord): Verdict | null {
   return { cause: "no-answer", by, text, afterMs };
 }
 
-const hasAnsweredData = ({ client, server }: FlowRecord, silent: SideRecord): boolean =>
+const hasAnsweredData = ({ client, server }: FlowRecord, silent: FlowSide): boolean =>
   silent.packets > 1 && (client.firstByteAtMs !== null || server.firstByteAtMs !== null);
 
 /** Maps backend or remote peer to client or server. For an inbound flow the backend is the server. */

@@ -6,7 +6,8 @@
  */
 import { AnantaError } from "../core/errors.js";
 import type { ananta } from "../../proto/gen/wire.js";
-import { type Channel, type Clock, sleep } from "../runtime/env.js";
+import { sleep } from "../runtime/env.js";
+import type { Replicas } from "./leader-watch.js";
 import { operator } from "./methods.js";
 
 export interface WatchRequest {
@@ -33,12 +34,9 @@ export interface Listener<Event> {
   startingOver?(reason: AnantaError): void;
 }
 
-export interface WatchedReplicas {
-  readonly clock: Clock;
-  readonly endpoints: readonly string[];
+export interface WatchedReplicas extends Replicas {
   /** Time in ms without any event after which the watch fails. */
   readonly timeoutMs: number;
-  channel(endpoint: string): Channel;
 }
 
 const RETRY_MS = 200;

@@ -47,6 +47,13 @@ export interface Tables<Item, Change> {
   items(): Iterable<Item>;
 }
 
+export interface TopTalker {
+  readonly vipId: VipId;
+  readonly packetsPerSecond: number;
+  /** Packets/s that the VIP may use; equal to its demand while nothing is dropped. */
+  readonly share: number;
+}
+
 /** A flow in readable form. */
 export interface FlowRecord {
   /** Five-tuple of the first packet. */
@@ -56,6 +63,24 @@ export interface FlowRecord {
   /** "untrusted" or "trusted" in a MUX; the state of the NAT entry in an agent. */
   readonly state: string;
   readonly idleMs: number;
+}
+
+/** One end of a flow. */
+export interface FlowSide {
+  /** First byte of data, and last packet, in ms since 1970; null: there was none. */
+  readonly firstByteAtMs: number | null;
+  readonly lastPacketAtMs: number | null;
+  readonly packets: number;
+  /** Bytes of IP packets, with their headers. */
+  readonly bytes: number;
+  /** TCP segments that this side sent again. */
+  readonly repeated: number;
+  /** Length of the last packet that this side sent again; 0: none. */
+  readonly repeatedBytes: number;
+  /** Packets since the last one of the other side. */
+  readonly unanswered: number;
+  /** The side has sent a FIN. */
+  readonly hasClosed: boolean;
 }
 
 export interface FlowFilter {

@@ -9,7 +9,7 @@
 import type { AddressWords } from "../packet/ipv6.js";
 import type { Acl } from "./acl.js";
 import { HOST_BPF } from "./kernel-layouts.js";
-import type { OffloadedFlow } from "./offloaded-flow.js";
+import type { EndpointStats, KernelEndpoint, OffloadedFlow } from "./offloaded-flow.js";
 
 const { lengths } = HOST_BPF;
 export const SNAT_SESSIONS: number = lengths.snat_table.sessions;
@@ -45,15 +45,7 @@ export const otherPortOf = (port: number, number: number): number =>
   number === 0 ? port : 1_024 + ((port - 1_024 + number + 64_512) % 64_512);
 
 /** Parameters shared by all SNAT sessions of one backend, VIP and protocol. */
-export interface KernelPortSet {
-  readonly dipId: number;
-  readonly protocol: number;
-  readonly locator: AddressWords;
-  readonly dip: AddressWords;
-  readonly vip: AddressWords;
-  /** Maximum length of a segment that fits the tunnel to the DIP. */
-  readonly mssBytes: number;
-}
+export type KernelPortSet = Pick<KernelEndpoint, "dipId" | "protocol" | "locator" | "dip" | "vip" | "mssBytes">;
 
 /** Selects the new outbound flows of a backend and protocol that the kernel begins. The agent gets the others. */
 export interface SnatPolicy {
@@ -128,13 +120,7 @@ export interface SnatTable {
 }
 
 /** Packets and flows of a port set that the kernel has not logged. */
-export interface PortSetStats {
-  readonly begun: number;
-  readonly packetsIn: number;
-  readonly packetsOut: number;
-  readonly bytesIn: number;
-  readonly bytesOut: number;
-}
+export type PortSetStats = Omit<EndpointStats, "denied" | "limited">;
 
 /** The kernel's side of outbound NAT. In all methods, `set` is below `PORT_SETS`. */
 export interface KernelPorts {

@@ -3,15 +3,7 @@ import { AnantaError, type ErrorCode } from "../core/errors.js";
 import { levelMessage } from "../core/feature-level.js";
 import type { ApplyObject } from "../objects/kinds.js";
 import { laterPart } from "../objects/levels.js";
-
-export interface RequestProblem {
-  /** Index of the object in the request, from 0. */
-  readonly object: number;
-  /** Path such as "spec.rules[0].pool". */
-  readonly path: string;
-  readonly message: string;
-  readonly code: ErrorCode;
-}
+import type { RequestProblem } from "../objects/problems.js";
 
 /** Maximum number of problems in an answer. They are sent in trailers, whose size is limited. */
 const PROBLEMS_LISTED_MAX = 20;

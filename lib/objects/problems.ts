@@ -3,6 +3,7 @@
  * callers with a file can add line and column.
  */
 
+import type { ErrorCode } from "../core/errors.js";
 import { nearest } from "../core/nearest.js";
 
 export interface Problem {
@@ -12,6 +13,15 @@ export interface Problem {
   readonly message: string;
   /** True when the name of the field is wrong, not its value. */
   readonly isName?: true;
+}
+
+export interface RequestProblem {
+  /** Index of the object in the request, from 0. */
+  readonly object: number;
+  /** Path such as "spec.rules[0].pool". */
+  readonly path: string;
+  readonly message: string;
+  readonly code: ErrorCode;
 }
 
 /** Text such as "spec.rules[0].port: 70000 is not a port; use 1 to 65535". */

@@ -17,6 +17,7 @@
  * never withdrawn.
  */
 import type { VipId } from "../../lib/core/brands.js";
+import type { TopTalker } from "../../lib/dataplane/contract.js";
 
 /** Load of one MUX. It counts only while it is recent. */
 export interface OverloadReport {
@@ -29,13 +30,6 @@ export interface OverloadReport {
   readonly capacity: number;
   /** VIPs with the highest rates, at most `TALKERS_MAX`. */
   readonly topTalkers: readonly TopTalker[];
-}
-
-interface TopTalker {
-  readonly vipId: VipId;
-  readonly packetsPerSecond: number;
-  /** Rate in packets/s that the MUX forwards for this VIP. */
-  readonly share: number;
 }
 
 export const TALKERS_MAX = 10;

@@ -11,7 +11,7 @@
  * A configured limit holds for all packets. A capacity that follows from losses is that of the process, so it does not
  * limit the packets that the kernel forwards by itself.
  */
-import type { VipId } from "../../lib/core/brands.js";
+import type { TopTalker } from "../../lib/dataplane/contract.js";
 import type { VipTable } from "../dataplane/vip-table.js";
 import { dropThreshold, fairShares } from "./fair-share.js";
 import { OverloadDetector, type OverloadOptions } from "./overload.js";
@@ -21,13 +21,6 @@ import { OverloadDetector, type OverloadOptions } from "./overload.js";
  * alerted.
  */
 export const FAIRNESS_INTERVAL_MS = 500;
-
-interface TopTalker {
-  readonly vipId: VipId;
-  readonly packetsPerSecond: number;
-  /** Packets/s that the VIP may use; equal to its demand while nothing is dropped. */
-  readonly share: number;
-}
 
 /** Load of this MUX. */
 export interface Load {

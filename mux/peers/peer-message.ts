@@ -19,6 +19,7 @@
  */
 import { getLong, setLong } from "../../lib/dataplane/long.js";
 import { isEqualTag, SIP_KEY_BYTES, SIP_TAG_BYTES, sipHash128 } from "../../lib/dataplane/sip-hash.js";
+import type { PeerStatus } from "./staleness.js";
 
 /** UDP source and destination port. */
 export const PEER_PORT = 46_802;
@@ -32,20 +33,12 @@ export const vipBit = (vipId: number): number => vipId % (UNSERVED_BYTES * 8);
 const MAGIC = 0x41505331; // "APS1"
 const MARK_AT = 48;
 
-interface PeerMessage {
-  readonly isLeased: boolean;
-  readonly isAnnouncing: boolean;
-  /** `vipBit`s of the VIPs that the sender cannot serve. */
-  readonly unserved?: readonly number[];
-  readonly lapse: number;
-  readonly knownLapse: number;
+interface PeerMessage extends Omit<PeerStatus, "heardAtMs"> {
   readonly from: number;
   readonly to: number;
   /** Integers up to 2^53 - 1, as are `sequence`, `clusterEpoch` and `index`. */
   readonly incarnation: number;
   readonly sequence: number;
-  readonly clusterEpoch: number;
-  readonly index: number;
 }
 
 /** Derives the channel's key from the master key (C1). Both have 16 bytes. */

@@ -36,17 +36,16 @@ import {
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST, TCP_SYN } from "../../../lib/packet/tcp.js";
-import type { Addresses } from "../tables/addresses.js";
+import type { RecordParts } from "../records/flow-record.js";
 import { isEvictable, type SourcePorts } from "../carrier/source-ports.js";
-import { type HostCounters, NO_COUNTER } from "../counters.js";
+import { NO_COUNTER } from "../counters.js";
 import type { DirectFlows } from "../flows/direct-flows.js";
 import { BACKEND, REMOTE } from "../records/flow-history.js";
 import { NatFlow } from "../flows/nat-flow.js";
 import { CLOSING } from "../flows/nat-queues.js";
-import { INBOUND, type NatState } from "../flows/nat-state.js";
+import { INBOUND } from "../flows/nat-state.js";
 import { OffloadRecords } from "./offload-records.js";
 import type { ReservedAddresses } from "../reserved.js";
-import type { HostTables } from "../tables/tables.js";
 import { KernelStats } from "./kernel-stats.js";
 import { advanceToAcks, advanceToFin } from "./recorded-acks.js";
 import type { HostPacket } from "../host-packet.js";
@@ -62,11 +61,7 @@ const ADDED_MAX = 1_024;
 /** Time in ms for reading all records once. With more than `FIRST_RECORDS`, a round takes longer in proportion. */
 const ROUND_MS = 1_000;
 
-export interface OffloadParts {
-  readonly nat: NatState;
-  readonly tables: HostTables;
-  readonly addresses: Addresses;
-  readonly counters: HostCounters;
+export interface OffloadParts extends RecordParts {
   readonly direct: DirectFlows;
   readonly reserved: ReservedAddresses;
   readonly sources: SourcePorts;

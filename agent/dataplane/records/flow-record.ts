@@ -3,6 +3,7 @@
  * hold whole addresses, so that they can be written to disk and read by the next process.
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
+import type { FlowRecord, FlowSide } from "../../../lib/dataplane/contract.js";
 import { DROP_REASONS } from "../../../lib/dataplane/drop-reasons.js";
 import { formatWords } from "../../../lib/packet/address-words.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
@@ -17,33 +18,13 @@ import { INBOUND, type NatState, OUTBOUND } from "../flows/nat-state.js";
 import type { HostTables } from "../tables/tables.js";
 import { FIN_INSIDE, FIN_OUTSIDE } from "../flows/tcp-track.js";
 
-/** One end of a flow. */
-export interface FlowSide {
-  /** First byte of data, and last packet, in ms since 1970; null: there was none. */
-  readonly firstByteAtMs: number | null;
-  readonly lastPacketAtMs: number | null;
-  readonly packets: number;
-  /** Bytes of IP packets, with their headers. */
-  readonly bytes: number;
-  /** TCP segments that this side sent again. */
-  readonly repeated: number;
-  /** Length of the last packet that this side sent again; 0: none. */
-  readonly repeatedBytes: number;
-  /** Packets since the last one of the other side. */
-  readonly unanswered: number;
-  /** The side has sent a FIN. */
-  readonly hasClosed: boolean;
-}
-
-export interface HostFlow {
+export interface HostFlow extends FlowRecord {
   /** Five-tuple in the direction of the first packet, with the addresses that the outside sees. */
   readonly tuple: FiveTuple;
   /** `tuple` as the backend of this host sees it. */
   readonly inside: FiveTuple;
   /** True if the backend opened the flow. */
   readonly isOutbound: boolean;
-  readonly vipId: VipId;
-  readonly dipId: DipId;
   /** Address of the MUX that sent the first packet; null: unknown, as for all carried flows, or none. */
   readonly mux: IpAddress | null;
   /** Null: the flow is open. */

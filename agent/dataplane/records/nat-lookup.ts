@@ -3,15 +3,10 @@ import type { FlowRecord } from "../../../lib/dataplane/contract.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import type { FiveTuple } from "../../../lib/packet/five-tuple.js";
 import { NO_ADDRESS } from "../tables/addresses.js";
-import type { HostCounters } from "../counters.js";
-import { INBOUND, type NatState } from "../flows/nat-state.js";
-import type { HostTables } from "../tables/tables.js";
+import { INBOUND } from "../flows/nat-state.js";
+import type { RecordParts } from "./flow-record.js";
 
-interface Parts {
-  readonly tables: HostTables;
-  readonly nat: NatState;
-  readonly counters: HostCounters;
-}
+type Parts = Pick<RecordParts, "tables" | "nat" | "counters">;
 
 /** Converts a NAT entry to a record with the addresses that the outside sees, in the direction of its first packet. */
 export function natRecord({ tables, nat, counters }: Parts, entry: number, nowMs: number): FlowRecord {

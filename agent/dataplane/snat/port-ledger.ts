@@ -4,9 +4,7 @@
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
 import { RANGE_PORTS } from "../../../lib/dataplane/layouts.js";
-import type { NatState } from "../flows/nat-state.js";
-import type { SnatPorts } from "./snat-ports.js";
-import type { HostTables } from "../tables/tables.js";
+import type { HostParts } from "../host-parts.js";
 
 export interface DestinationPorts {
   readonly dipId: DipId;
@@ -24,11 +22,7 @@ export interface DestinationPorts {
   readonly nextFreeMs: number | null;
 }
 
-interface Parts {
-  readonly tables: HostTables;
-  readonly nat: NatState;
-  readonly ports: SnatPorts;
-}
+type Parts = Pick<HostParts, "tables" | "nat" | "ports">;
 
 type Counted = { -readonly [Field in keyof DestinationPorts]: DestinationPorts[Field] };
 

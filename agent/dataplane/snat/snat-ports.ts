@@ -20,10 +20,10 @@
  *  (S4) After a search without result, the ports are not walked again for its destination until a flow towards it is
  *       removed, a range becomes usable, or `FULL_MS` have passed. A failing attempt then costs a few look-ups.
  */
-import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
+import type { DipId } from "../../../lib/core/brands.js";
 import type { Random } from "../../../lib/core/random.js";
+import type { HostRangeItem } from "../../../lib/dataplane/host-items.js";
 import { RANGE_PORTS, RANGE_SHIFT } from "../../../lib/dataplane/layouts.js";
-import type { PortProtocol } from "../../../lib/dataplane/mux-items.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import { RecordTable } from "../../../lib/dataplane/record-table.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
@@ -36,13 +36,7 @@ import { PortSummaries } from "./port-summaries.js";
 
 export type { DemandQuery, PortDemand, PortUse } from "./port-summaries.js";
 
-export interface RangeRef {
-  readonly vipId: VipId;
-  readonly vip: IpAddress;
-  readonly protocol: PortProtocol;
-  readonly range: number;
-  readonly dipId: DipId;
-}
+export type RangeRef = Omit<HostRangeItem, "kind">;
 
 /**
  * Number of random tries to reclaim the port of an ended flow: normally, and after a failed search (S4). If every

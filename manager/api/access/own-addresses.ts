@@ -7,11 +7,11 @@
 import { unusableAddress } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
 import { hostPrefix, parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
-import type { RequestProblem } from "../../../lib/documents/request-problems.js";
 import { isOpenTo, poolWith } from "../../../lib/objects/address-pool.js";
 import { agentlessMembers } from "../../../lib/objects/backend-pool.js";
 import { lacksAddress } from "../../../lib/objects/chosen-address.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import type { RequestProblem } from "../../../lib/objects/problems.js";
 import { isInNetworks, TENANT_DEFAULTS, type TenantSpec } from "../../../lib/objects/tenant.js";
 import { outsideNetworks, serverRefusal } from "../../state/agentless-addresses.js";
 import type { AnyStoredObject } from "../../state/objects.js";

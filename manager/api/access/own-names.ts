@@ -6,10 +6,10 @@
  *                      name of another tenant: whoever answers _acme-challenge.NAME gets certificates for NAME
  */
 import { isWithin } from "../../../lib/documents/dns-name.js";
+import type { RequestProblem } from "../../../lib/objects/problems.js";
 import type { Zone } from "../../dns/zone.js";
 import { type ApplyObject, DEFAULT_TENANT } from "../../../lib/objects/kinds.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import type { RequestProblem } from "../../../lib/documents/request-problems.js";
 
 type Facts = Pick<StateMachine, "globalEndpointNamed" | "globalEndpoints" | "object" | "objects">;
 

@@ -7,8 +7,8 @@
  * can exceed a share together.
  */
 import { AnantaError } from "../../../lib/core/errors.js";
-import type { RequestProblem } from "../../../lib/documents/request-problems.js";
 import { type ApplyObject, KINDS, type ObjectKind, type ObjectSpec } from "../../../lib/objects/kinds.js";
+import type { RequestProblem } from "../../../lib/objects/problems.js";
 import type { Clock } from "../../../lib/runtime/env.js";
 import type { SharedResource } from "../../state/kinds/behaviour.js";
 import { behaviourOf } from "../../state/kinds/index.js";

@@ -4,9 +4,10 @@
  */
 import { parseUtcTime } from "../../../lib/core/utc-time.js";
 import type { ApplyObject } from "../../../lib/objects/kinds.js";
+import type { RequestProblem } from "../../../lib/objects/problems.js";
 import type { StateMachine } from "../../state/state-machine.js";
 import { isOfKind } from "../../state/vip-map.js";
-import { problemsError, type RequestProblem } from "../../../lib/documents/request-problems.js";
+import { problemsError } from "../../../lib/documents/request-problems.js";
 
 const DAYS_MAX = 7;
 const DAY_MS = 86_400_000;

@@ -6,8 +6,9 @@
 import { addressAt, parseRange } from "../../../lib/core/address-range.js";
 import { parsePrefix, prefixContains } from "../../../lib/core/prefix.js";
 import type { ApplyObject, ObjectSpec } from "../../../lib/objects/kinds.js";
+import type { RequestProblem } from "../../../lib/objects/problems.js";
 import type { StateMachine } from "../../state/state-machine.js";
-import { problemsError, type RequestProblem } from "../../../lib/documents/request-problems.js";
+import { problemsError } from "../../../lib/documents/request-problems.js";
 
 /**
  * Throws INVALID_ARGUMENT. A stored object may keep its addresses. Without prefixes every address is allowed. Addresses

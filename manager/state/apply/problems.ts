@@ -2,18 +2,8 @@
  * Collects all problems of a request for objects, so that an operator can correct them in one step. The error code is
  * that of the first problem.
  */
-import type { ErrorCode } from "../../../lib/core/errors.js";
+import type { RequestProblem } from "../../../lib/objects/problems.js";
 import { type ApplyContext, type Refusal, refuse } from "./outcome.js";
-
-export interface Problem {
-  /** Index of the object in the request, from 0. */
-  readonly object: number;
-  /** Path such as "spec.rules[0].pool". */
-  readonly path: string;
-  readonly code: ErrorCode;
-  /** Sentence that names the object. */
-  readonly message: string;
-}
 
 /**
  * Maximum number of problems in an answer. Answers are stored and replicated, so they must be small. The count includes
@@ -22,9 +12,10 @@ export interface Problem {
 const PROBLEMS_LISTED_MAX = 50;
 
 export class Problems {
-  readonly #all: Problem[] = [];
+  readonly #all: RequestProblem[] = [];
 
-  add(problem: Problem): void {
+  /** The message must name the object. */
+  add(problem: RequestProblem): void {
     this.#all.push(problem);
   }
 
