@@ -143,15 +143,15 @@ const MAP_ANONYMOUS = 0x20;
 const MAP_NORESERVE = 0x4000;
 const MAP_POPULATE = 0x8000;
 
-/** Maps memory of the file or socket `fd` at `offset`. `fd` null: new pages filled with zeros. */
-export function mapMemory(length: number, fd: number | null = null, offset: number | bigint = 0): SharedMemory {
+/** Maps memory of the file or socket `fd`. `fd` null: new pages filled with zeros. */
+export function mapMemory(length: number, fd: number | null = null): SharedMemory {
   const flags = fd === null ? MAP_PRIVATE | MAP_ANONYMOUS : MAP_SHARED;
-  return memoryAt(mapped(null, length, flags | MAP_POPULATE, fd, offset), length);
+  return memoryAt(mapped(null, length, flags | MAP_POPULATE, fd), length);
 }
 
 /** Reserves zero-filled address space. Pages use memory only once they are written. */
 export const reserveMemory = (length: number): SharedMemory =>
-  memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null, 0), length);
+  memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null), length);
 
 export const PAGE_BYTES = (self.func("int getpagesize()") as () => number)();
 const inPages = (length: number): number => Math.ceil(length / PAGE_BYTES) * PAGE_BYTES;
@@ -165,7 +165,7 @@ export const madvise = self.func("int madvise(void*, size_t, int)") as (
 /** Maps `fd` over whole pages of reserved memory, at offset `at`. Views stay valid. `fd` null: maps zero pages. */
 export function mapInto({ pointer }: SharedMemory, at: number, length: number, fd: number | null): void {
   const flags = fd === null ? MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE : MAP_SHARED;
-  mapped(pointer + BigInt(at), length, flags | MAP_FIXED, fd, 0);
+  mapped(pointer + BigInt(at), length, flags | MAP_FIXED, fd);
 }
 
 /**
@@ -184,14 +184,8 @@ export function overlayMemory(memory: SharedMemory, fd: number, length: number, 
   if (endBefore > end) mapInto(memory, end, endBefore - end, null);
 }
 
-function mapped(
-  at: Pointer | null,
-  length: number,
-  flags: number,
-  fd: number | null,
-  offset: number | bigint,
-): Pointer {
-  const address = mmap(at, length, PROT_READ_WRITE, flags, fd ?? -1, offset);
+function mapped(at: Pointer | null, length: number, flags: number, fd: number | null): Pointer {
+  const address = mmap(at, length, PROT_READ_WRITE, flags, fd ?? -1, 0);
   if (address === -1) throw new SystemError("mmap");
   return BigInt(address);
 }

@@ -84,10 +84,6 @@ export class Sessions {
     this.#images = images;
   }
 
-  get size(): number {
-    return this.#sessions.size;
-  }
-
   has(id: string): boolean {
     return this.#sessions.has(id);
   }

@@ -292,7 +292,6 @@ export interface SnatPage {
 
 export interface SnatBlock {
   readonly vip: IpAddress;
-  readonly vipId: VipId | null;
   readonly protocol: 6 | 17;
   readonly range: number;
   readonly count: number;

@@ -62,10 +62,6 @@ export class Staleness {
   readonly #seen = new Map<number, Seen>();
   #isStale = false;
 
-  get isStale(): boolean {
-    return this.#isStale;
-  }
-
   /** Stores a status that a peer has sent. Call in the order of sending. */
   received(muxId: number, status: PeerStatus, own: Progress): void {
     const seen = this.#seen.get(muxId);

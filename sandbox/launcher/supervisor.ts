@@ -33,7 +33,7 @@ export type ChildEvent =
       readonly name: string;
       readonly pid: number;
       readonly reason: string;
-      /** True: `killAndHold` or `endAndHold` ended the child. */
+      /** True: `killAndHold` ended the child. */
       readonly isHeld: boolean;
       readonly next: "restart" | "stays-down";
     };
@@ -92,26 +92,18 @@ export class Supervisor {
     for (const name of this.#children.keys()) this.start(name);
   }
 
-  /** Starts a child unless it is running, and undoes `killAndHold` or `endAndHold`. */
-  start(name: string): void {
+  /** Starts a child unless it is running, and undoes `killAndHold`. `program` replaces its main file from now on. */
+  start(name: string, program?: string): void {
     const child = this.#child(name);
+    if (program !== undefined) child.spec = { ...child.spec, program };
     child.held = false;
     if (child.state.kind === "running" || child.state.kind === "stopping" || this.#stopping) return;
     this.#cancelRestart(child);
     this.#spawn(child);
   }
 
-  /** Kills a child with SIGKILL. It stays down until `start`. */
-  killAndHold(name: string): void {
-    this.#hold(name, "SIGKILL");
-  }
-
-  /** Ends a child with SIGTERM. It stays down until `start`. */
-  endAndHold(name: string): void {
-    this.#hold(name, "SIGTERM");
-  }
-
-  #hold(name: string, signal: NodeJS.Signals): void {
+  /** Kills a child with `signal`. It stays down until `start`. */
+  killAndHold(name: string, signal: NodeJS.Signals = "SIGKILL"): void {
     const child = this.#child(name);
     child.held = true;
     if (child.state.kind === "running") child.state.process.kill(signal);
@@ -122,12 +114,6 @@ export class Supervisor {
     if (child.state.kind !== "waiting") return;
     clearTimeout(child.state.timer);
     child.state = { kind: "down" };
-  }
-
-  /** Sets the main file for the next start of a child, to use another build. */
-  useProgram(name: string, program: string): void {
-    const child = this.#child(name);
-    child.spec = { ...child.spec, program };
   }
 
   /** Returns the command that starts the child by hand. */

@@ -46,7 +46,7 @@ export class Processes {
     const pid = this.#pidOf(name);
     if (pid === null) return;
     this.#mayEnd.add(name);
-    this.#site.supervisor.endAndHold(name);
+    this.#site.supervisor.killAndHold(name, "SIGTERM");
     const { work, promises } = this.#observers;
     if (await work.within(END_MS, () => this.#pidOf(name) !== pid)) return;
     promises.break("SIGTERM stops a process", `${name} still runs after ${END_MS / 1_000} s`);

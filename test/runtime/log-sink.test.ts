@@ -23,13 +23,13 @@ describe("the log", () => {
     expect(writes[2]?.text).toBe("three\n");
   });
 
-  it("counts the lines that a full disk refused, and writes the next ones", () => {
+  it("drops the lines that a full disk refused, and writes the next ones", () => {
     const { sink, writes } = sinkWithHeldWrites();
     sink.write("lost\n");
     sink.write("kept\n");
     writes[0]?.done(Object.assign(new Error("no space left"), { code: "ENOSPC" }), 0);
-    expect(sink.lostCount).toBe(1);
-    expect(writes[1]?.text).toBe("kept\n");
+    writes[1]?.done(null, 5);
+    expect(writes.map(({ text }) => text)).toEqual(["lost\n", "kept\n"]);
   });
 
   it("keeps a limited number of lines for a disk that does not answer", () => {
@@ -37,6 +37,8 @@ describe("the log", () => {
     const line = `${"x".repeat(1_023)}\n`;
     for (let count = 0; count < 2_000; count++) sink.write(line);
     expect(writes).toHaveLength(1);
-    expect(sink.lostCount).toBe(2_000 - 1 - 1_024);
+    writes[0]?.done(null, 1_024);
+    writes[1]?.done(null, 1_024 * 1_024);
+    expect(writes.map(({ text }) => text.length / line.length)).toEqual([1, 1_024]);
   });
 });

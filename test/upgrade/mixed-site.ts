@@ -128,14 +128,13 @@ export class MixedSite {
   /** Stops the process with SIGTERM, and starts it in another form on its data folder. */
   async replace(name: string, form: Form): Promise<void> {
     const { supervisor } = this.site;
-    supervisor.endAndHold(name);
+    supervisor.killAndHold(name, "SIGTERM");
     const child = (): ReturnType<typeof supervisor.list>[number] | undefined =>
       supervisor.list().find((other) => other.name === name);
     await this.site.wait.until(`${name} to end`, () => (child()?.pid === null ? null : "it runs"));
     this.#writeSettings(name, form.tls);
-    supervisor.useProgram(name, join(this.#builds[form.build], PROGRAMS[child()?.role ?? "manager"]));
     this.#running.set(name, form);
-    supervisor.start(name);
+    supervisor.start(name, join(this.#builds[form.build], PROGRAMS[child()?.role ?? "manager"]));
   }
 
   #writeSettings(name: string, tls: TlsMode): void {

@@ -52,11 +52,6 @@ export class Addresses {
     this.#hasher = new FlowHasher(key);
   }
 
-  /** IPv6 addresses that have a number. */
-  get size(): number {
-    return this.#index.size;
-  }
-
   /** Words of all IPv6 addresses: four per number, from `wordsAt` on. */
   get words(): Int32Array {
     return this.#index.keys;

@@ -31,23 +31,14 @@ export class LogSink {
   #waiting: string[] = [];
   #waitingLength = 0;
   #isWriting = false;
-  #lostCount = 0;
 
   constructor(fd: number, writeBytes: Write = write) {
     this.#fd = fd;
     this.#write = writeBytes;
   }
 
-  /** Number of lines that could not be written since the start. */
-  get lostCount(): number {
-    return this.#lostCount;
-  }
-
   write(line: string): void {
-    if (this.#waitingLength + line.length > WAITING_MAX) {
-      this.#lostCount++;
-      return;
-    }
+    if (this.#waitingLength + line.length > WAITING_MAX) return;
     this.#waiting.push(line);
     this.#waitingLength += line.length;
     if (!this.#isWriting) this.#writeWaiting();
@@ -68,23 +59,22 @@ export class LogSink {
     const lines = this.#waiting;
     this.#waiting = [];
     this.#waitingLength = 0;
-    if (lines.length > 0) this.#writeBytes(Buffer.from(lines.join("")), lines.length);
+    if (lines.length > 0) this.#writeBytes(Buffer.from(lines.join("")));
   }
 
-  #writeBytes(bytes: Uint8Array, lineCount: number): void {
+  #writeBytes(bytes: Uint8Array): void {
     this.#isWriting = true;
     this.#write(this.#fd, bytes, (error, written) => {
       if (error === null && written < bytes.length) {
-        this.#writeBytes(bytes.subarray(written), lineCount);
+        this.#writeBytes(bytes.subarray(written));
         return;
       }
       if (error !== null && "code" in error && error.code === "EAGAIN") {
         // the pipe is full because its reader is slow
-        setTimeout(() => this.#writeBytes(bytes, lineCount), PIPE_FULL_MS).unref();
+        setTimeout(() => this.#writeBytes(bytes), PIPE_FULL_MS).unref();
         return;
       }
       this.#isWriting = false;
-      if (error !== null) this.#lostCount += lineCount;
       this.#writeWaiting();
     });
   }

@@ -90,7 +90,6 @@ function describeBlock(state: State, space: PortSpace, run: Run): SnatBlock {
   const { dipId, tenant, address, hostId, identity, name } = state.dips.must(run.dip);
   return {
     vip: space.vip,
-    vipId: state.objects.vipAt(space.vip)?.vipId ?? null,
     protocol: space.protocol,
     range: run.range,
     count: run.count,

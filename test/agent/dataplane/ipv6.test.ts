@@ -208,7 +208,7 @@ describe("ids of addresses", () => {
       for (const [name, { number }] of kept)
         if (addresses.format(number) !== name) throw new Error(`seed ${SEED}: ${name}`);
     }
-    expect(addresses.size).toBe([...kept.keys()].filter((text) => text.includes(":")).length);
+    expect(addresses.records.size).toBe([...kept.keys()].filter((text) => text.includes(":")).length);
   });
 
   it("are refused for invalid addresses, and when there is no room", () => {

@@ -119,7 +119,7 @@ describe("owners of a slot", () => {
     owners.removeOwner(owner(100, other));
     owners.removeOwner(owner(101));
     owners.removeRule(rule(2, 80));
-    expect(addresses.size).toBe(0);
+    expect(addresses.records.size).toBe(0);
   });
 });
 

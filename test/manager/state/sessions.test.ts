@@ -104,7 +104,7 @@ test("of too many expired sessions the oldest is dropped first", () => {
     sessions.remember(from(name(at), 1), { ok: true, value: { kind: "none" }, index: 1 as never });
   }
   sessions.expire(TOMBSTONES_MAX + SESSION_IDLE_MS);
-  expect(sessions.size).toBe(0);
+  expect([...sessions.records()]).toEqual([]);
   expect(sessions.admit(from(name(1), 1), TOMBSTONES_MAX + SESSION_IDLE_MS).kind).toBe("expired");
   expect(sessions.admit(from(name(0), 1), TOMBSTONES_MAX + SESSION_IDLE_MS).kind).toBe("execute");
 });

@@ -12,14 +12,11 @@ class Pool {
   nowMs = 0;
   own = at(10);
   holdsLease = false;
+  isStale = false;
   readonly peers = new Map<number, Partial<PeerStatus> | null>();
 
   constructor(peers: number) {
     for (let id = 1; id <= peers; id++) this.peers.set(id, at(10));
-  }
-
-  get isStale(): boolean {
-    return this.staleness.isStale;
   }
 
   peer(id: number, status: Partial<PeerStatus> | null): void {
@@ -43,7 +40,8 @@ class Pool {
         };
         this.staleness.received(id, said, this.own);
       }
-      this.staleness.step({ own: this.own, holdsLease: this.holdsLease, poolSize: this.peers.size + 1 }, this.nowMs);
+      const { own, holdsLease } = this;
+      this.isStale = this.staleness.step({ own, holdsLease, poolSize: this.peers.size + 1 }, this.nowMs);
     }
     return this.isStale;
   }
@@ -123,7 +121,11 @@ it("however MUXes lag, at least half of the pool announces", () => {
   const random = createRandom(SEED);
   for (let round = 0; round < 60; round++) {
     const count = 2 + random.below(8);
-    const muxes = Array.from({ length: count }, () => ({ index: 1 + random.below(4), staleness: new Staleness() }));
+    const muxes = Array.from({ length: count }, () => ({
+      index: 1 + random.below(4),
+      staleness: new Staleness(),
+      isStale: false,
+    }));
     for (let nowMs = 0; nowMs < 20_000; nowMs += 500) {
       for (const mux of muxes) if (random.below(6) === 0) mux.index += random.below(3);
       // Each sends its current status and receives the others' in any order. Some of them are newer than others.
@@ -131,15 +133,16 @@ it("however MUXes lag, at least half of the pool announces", () => {
         const status = {
           ...at(teller.index),
           isLeased: true,
-          isAnnouncing: !teller.staleness.isStale,
+          isAnnouncing: !teller.isStale,
           lapse: 1,
           knownLapse: 1,
           heardAtMs: nowMs,
         };
         for (const [to, mux] of muxes.entries()) if (to !== from) mux.staleness.received(from, status, at(mux.index));
       }
-      for (const mux of muxes) mux.staleness.step({ own: at(mux.index), holdsLease: false, poolSize: count }, nowMs);
-      const announcing = muxes.filter(({ staleness }) => !staleness.isStale).length;
+      for (const mux of muxes)
+        mux.isStale = mux.staleness.step({ own: at(mux.index), holdsLease: false, poolSize: count }, nowMs);
+      const announcing = muxes.filter(({ isStale }) => !isStale).length;
       expect(announcing * 2, `seed ${SEED}, round ${round}, ${nowMs} ms`).toBeGreaterThanOrEqual(count);
     }
   }

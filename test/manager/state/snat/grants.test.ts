@@ -184,7 +184,8 @@ describe("ownership persists when the configuration changes", () => {
     site.activate();
     expect(site.muxKeys("snat")).toEqual([]);
     expect(site.hostKeys("host-1", "range")).toEqual([]);
-    expect(site.machine.snatBlocks({})).toMatchObject([{ vipId: null, state: "owned", count: 2 }]);
+    expect(site.machine.snatBlocks({})).toMatchObject([{ state: "owned", count: 2 }]);
+    expect(site.machine.snatBlocks({}).map((block) => site.machine.vipAt(block.vip))).toEqual([null]);
 
     site.configure(vip("again", "198.51.100.1", { outbound: ["web"] }));
     expect(site.muxKeys("snat")).toEqual(["snat/2/6/128", "snat/2/6/129"]);
