@@ -192,7 +192,7 @@ export class DipSelector {
     const isFirst = startsTcpFlow(header);
     this.rule = rule;
     let entry = flows.find(hash, header, vipId, ports, protocol);
-    if (entry !== NOT_FOUND && !isFirst && flows.has(entry, CLOSED) && rules.counts(rule)) {
+    if (entry !== NOT_FOUND && flows.has(entry, CLOSED) && rules.counts(rule)) {
       this.#recoverSuccessor(entry, vipId, ports, now);
       if (!flows.isLive(entry)) entry = NOT_FOUND; // the flow table had no room for the successor
     }
@@ -233,6 +233,8 @@ export class DipSelector {
       }
     }
     const slotHash = this.#tables.slotHash(header, rule, ports, hash);
+    if (isFirst && entry !== NOT_FOUND && this.#handshakes.isLateSyn(entry, header, this.#sequence(batch)))
+      return this.#forLateSyn(entry, slotHash);
     const isInFlood = entry === NOT_FOUND && (isFirst || !isTcp) && this.#isInFlood(vipId, ports, hash);
     const counts = rules.counts(rule) && !isInFlood;
     let member = isFirst
@@ -281,6 +283,18 @@ export class DipSelector {
     const rival = this.#tables.synCache.rival(this.#tableHash(vipId, ports), flows.member(entry));
     if (rival !== null && this.#tables.members.isValid(rival.member, rival.generation, PROTOCOL_TCP))
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
+  }
+
+  /**
+   * As `select`, for a late SYN. A new SYN with a random ISN may look late, so it goes where its next segments will
+   * find it: to the entry's member, or else to the owner of its slot, which second chance tries.
+   */
+  #forLateSyn(entry: number, slotHash: number): number {
+    const { rules, members } = this.#tables;
+    const former = this.#flows.member(entry);
+    const stays = this.#handshakes.isValid(entry) && rules.pool(this.rule).takesFlows(former);
+    const member = stays ? former : this.#tables.memberByHash(this.rule, slotHash);
+    return member === NOT_FOUND ? ~DROP.no_dip : orNoDip(members.dipSlot[member]!); // a valid member
   }
 
   /** Returns the member slot for a SYN to `rule`, or `NOT_FOUND`. Sets `tag`. `counts`: use least connections. */

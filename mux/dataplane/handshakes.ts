@@ -17,6 +17,7 @@
  *      reach that backend, or every copy of the SYN meets the same old connection (RFC 9293 §3.5.1).
  * (H5) A handshake that the pipeline forwards also becomes a pending flow in the kernel. A flood evicts its untrusted
  *      entry within a round trip, and second chance does not find a member that has left the pool.
+ * (H6) A late SYN of a closed connection does not replace its successor.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
@@ -29,6 +30,8 @@ import type { MemberTable } from "./members.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
 export const FIRST_BYTES_MAX = 65_535;
+/** A segment up to this many bytes before a connection's ISN is an earlier one's: 17 s of Linux's ISN clock. */
+export const LATE_BYTES = 2 ** 28;
 
 export class Handshakes {
   readonly #flows: FlowTable;
@@ -103,6 +106,13 @@ export class Handshakes {
     const successor = flows.successorOf(entry, header);
     if (successor === NOT_FOUND || !this.isValid(successor)) return NOT_FOUND;
     return this.#follows(entry, flows.isn(successor), sequence) ? NOT_FOUND : flows.member(successor);
+  }
+
+  /** True for a SYN whose ISN shortly precedes that of a closed flow's successor (H6). */
+  isLateSyn(entry: number, header: PacketHeader, sequence: number): boolean {
+    const flows = this.#flows;
+    const successor = flows.has(entry, CLOSED) ? flows.successorOf(entry, header) : NOT_FOUND;
+    return successor !== NOT_FOUND && (sequence - flows.isn(successor)) >>> 0 > ~LATE_BYTES >>> 0;
   }
 
   /** True if `follow` must see a segment with these flags. */

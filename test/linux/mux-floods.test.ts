@@ -310,6 +310,38 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
     });
   });
 
+  describe("gets a late SYN of the former connection", () => {
+    const sendAll = (ports: readonly number[], flags: string, sequence: number) =>
+      ports.map((port) => dipOf(segment(port, flags, sequence)));
+
+    it.each([
+      ["at once", () => {}],
+      ["after the pool has lost a member", () => setMembers(1, 2)],
+      [
+        "after other SYNs have filled the flow table",
+        () => {
+          bench.elapse(100);
+          for (const port of numbers(bench.program.sizes.flows, 1_024)) bench.send(segment(port, "S"));
+        },
+      ],
+    ])("%s, and the new handshake stays with its member", (_, happen) => {
+      begin();
+      const ports = closedPorts().toReversed();
+      const ofSyns = sendAll(ports, "S", 1_000_000);
+      happen();
+      sendAll(ports.toReversed(), "S", 1);
+      expect(sendAll(ports, "A", 1_000_001)).toEqual(ofSyns);
+    });
+
+    it("that is really a new one with a lower ISN, and serves that connection", () => {
+      begin();
+      const ports = closedPorts().toReversed();
+      sendAll(ports, "S", 1_000_000);
+      const ofSyns = sendAll(ports.toReversed(), "S", 500_000).toReversed();
+      expect(sendAll(ports, "A", 500_001)).toEqual(ofSyns);
+    });
+  });
+
   it("sends a SYN that is repeated just after the flood to the member of its first copy", () => {
     begin();
     flood();
