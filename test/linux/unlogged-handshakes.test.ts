@@ -82,6 +82,19 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
       expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "established" }]);
     });
 
+    it.each([
+      ["has got another port", () => {}],
+      ["has left its pool, and has come back with another port", removeMember],
+    ])("completes the handshake after the backend %s", (_, before) => {
+      before();
+      host.change(upsert(endpointItem(80, 9_090)));
+      elapse(20);
+      const ack = tcp(CLIENT, `${VIP}:80`, "A", { sequence: CLIENT_ISN + 1, acknowledgement: BACKEND_ISN + 1 });
+      expect(host.fromMux(ack).toBackend.map((packet) => read(packet).flow)).toEqual([`${CLIENT} > ${DIP}:8080`]);
+      const answer = tcp(`${DIP}:8080`, CLIENT, "A", { sequence: BACKEND_ISN + 1, acknowledgement: CLIENT_ISN + 1 });
+      expect(host.fromBackend(answer).toWire.map((packet) => read(packet).flow)).toEqual([`${VIP}:80 > ${CLIENT}`]);
+    });
+
     it("withholds its reset if the client has chosen another backend, and passes the next segment on", () => {
       expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK)).toEqual(["backend"]);
       expect(fromBackend("R", OTHER_ACK)).toEqual([]);

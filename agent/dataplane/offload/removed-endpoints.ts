@@ -1,4 +1,5 @@
 /** Remembers the kernel's lately removed TCP endpoints, by which their unlogged flows can still be found. */
+import { groupBy } from "../../../lib/core/group-by.js";
 import type { BackendPort, KernelEndpoint } from "../../../lib/dataplane/offloaded-flow.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import type { AddressWords } from "../../../lib/packet/ipv6.js";
@@ -18,12 +19,8 @@ export class RemovedEndpoints {
     const before = this.#present;
     this.#present = endpoints.filter(({ protocol }) => protocol === PROTOCOL_TCP);
     this.#names = new Set(this.#present.map(nameOf));
-    const byVip = new Map<string, KernelEndpoint[]>();
-    for (const endpoint of before.filter((each) => !this.#names.has(nameOf(each)))) {
-      const vip = endpoint.vip.join();
-      if (!byVip.has(vip)) byVip.set(vip, []);
-      byVip.get(vip)?.push(endpoint);
-    }
+    const removed = before.filter((endpoint) => !this.#names.has(nameOf(endpoint)));
+    const byVip = groupBy(removed, ({ vip }) => vip.join());
     if (byVip.size > 0) this.#removals.push({ byVip, untilMs: nowMs + REMOVED_MS });
   }
 

@@ -73,7 +73,7 @@ static __always_inline bool is_pending(const struct pending_flow *pending, const
 
 // True for an UNLOGGED handshake that was never completed. A SYN with its ports begins another one.
 static __always_inline bool is_abandoned(const struct pending_flow *pending, __u32 now) {
-  bool is_old = now + LATE_AFTER_TICKS - pending->begun > ABANDONED_SEEN; // unsigned: see `is_recent`
+  bool is_old = now + LATE_AFTER_TICKS - pending->begun > ABANDONED_SEEN + LATE_AFTER_TICKS; // see `is_recent`
   return pending->stage == UNLOGGED && !pending->number && is_old;
 }
 
