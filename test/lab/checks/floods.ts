@@ -1,9 +1,10 @@
 /**
- * A MUX is flooded as fast as one processor can send, while the pool changes and clients use their ports again. That
- * processor also does the work of hosts and backends, so only a flood that ends behind the MUX is fast enough to count
- * as one there.
+ * A MUX is flooded as fast as one processor can send, while the pool changes and clients use their ports again. The
+ * same computer also does the work of hosts and backends, so only a flood that ends behind the MUX is surely fast
+ * enough to count as one there.
  */
 import { writeFileSync } from "node:fs";
+import { availableParallelism } from "node:os";
 import type { Ipv4 } from "../../../lib/core/brands.js";
 import { parseIpv4 } from "../../../lib/core/address.js";
 import { buildTcpPacket, buildUdpPacket } from "../../../lib/packet/build.js";
@@ -85,6 +86,13 @@ async function restartMembers(): Promise<void> {
 const END_BEHIND_MUX = `chain flood {
   type filter hook ingress device mux1 priority 0; udp dport 4754 @th,192,10 0x191 drop; }`;
 
+/**
+ * Makes the switch spread flows over two processors, as a NIC's queues do. Otherwise one processor's backlog overflows,
+ * and segments on the other overtake it by 200 ms. A backend with SYN cookies then resets connections by itself.
+ */
+const steerFlows = (processors: number): string =>
+  `for file in /sys/class/net/*/queues/rx-*/rps_cpus; do echo ${2 ** processors - 1} > "$file"; done`;
+
 const CASES = FLOODS.flatMap((flood) => [true, false].map((endsEarly) => ({ ...flood, endsEarly })));
 
 export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, endsEarly }, index) => ({
@@ -100,7 +108,10 @@ export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, e
     for (const { name } of ROUTERS)
       await changeServer(name, `ip route add blackhole ${FORGED.prefix}`, `ip route del ${FORGED.prefix}`);
     if (endsEarly) await addTable("switch", "netdev lab", END_BEHIND_MUX);
-    else defer(restartMembers);
+    else {
+      defer(restartMembers);
+      await changeServer("switch", steerFlows(Math.min(2, availableParallelism())), steerFlows(0));
+    }
     const file = await writeFlood(address, build);
     const clients = new Program("client", `${labProgram("returning-clients")} ${address} ${20_000 + 100 * index} 20`);
     await sleep(CHANGE_MS);
