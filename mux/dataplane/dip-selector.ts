@@ -285,10 +285,7 @@ export class DipSelector {
       this.#handshakes.begin(entry, this.#header, rival.member, rival.sequence, now);
   }
 
-  /**
-   * As `select`, for a late SYN. A new SYN with a random ISN may look late, so it goes where its next segments will
-   * find it: to the entry's member, or else to the owner of its slot, which second chance tries.
-   */
+  /** As `select`, for a late SYN. It changes no state, and goes to its former member if that takes new flows (H3). */
   #forLateSyn(entry: number, slotHash: number): number {
     const { rules, members } = this.#tables;
     const former = this.#flows.member(entry);

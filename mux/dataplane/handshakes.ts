@@ -30,8 +30,6 @@ import type { MemberTable } from "./members.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
 export const FIRST_BYTES_MAX = 65_535;
-/** A segment up to this many bytes before a connection's ISN is an earlier one's: 17 s of Linux's ISN clock. */
-export const LATE_BYTES = 2 ** 28;
 
 export class Handshakes {
   readonly #flows: FlowTable;
@@ -108,11 +106,11 @@ export class Handshakes {
     return this.#follows(entry, flows.isn(successor), sequence) ? NOT_FOUND : flows.member(successor);
   }
 
-  /** True for a SYN whose ISN shortly precedes that of a closed flow's successor (H6). */
+  /** True for a copy of a closed connection's SYN, if its successor has another ISN (H6). */
   isLateSyn(entry: number, header: PacketHeader, sequence: number): boolean {
     const flows = this.#flows;
     const successor = flows.has(entry, CLOSED) ? flows.successorOf(entry, header) : NOT_FOUND;
-    return successor !== NOT_FOUND && (sequence - flows.isn(successor)) >>> 0 > ~LATE_BYTES >>> 0;
+    return successor !== NOT_FOUND && sequence === flows.isn(entry) && sequence !== flows.isn(successor);
   }
 
   /** True if `follow` must see a segment with these flags. */

@@ -333,12 +333,18 @@ describe.skipIf(!isRoot)(`a flooded MUX (${needsRoot})`, () => {
       expect(sendAll(ports, "A", 1_000_001)).toEqual(ofSyns);
     });
 
-    it("that is really a new one with a lower ISN, and serves that connection", () => {
+    it.each([
+      ["an unchanged", () => {}],
+      ["a smaller", () => setMembers(1, 2)],
+    ])("only if it has that ISN: a new SYN with a lower one begins a connection to %s pool", (_, change) => {
       begin();
       const ports = closedPorts().toReversed();
       sendAll(ports, "S", 1_000_000);
+      change();
       const ofSyns = sendAll(ports.toReversed(), "S", 500_000).toReversed();
       expect(sendAll(ports, "A", 500_001)).toEqual(ofSyns);
+      expect(sendAll(ports, "A", 1_000_100), "after an upload").toEqual(ofSyns);
+      expect(sendAll(ports, "R", 1_000_100)).toEqual(ofSyns);
     });
   });
 

@@ -14,7 +14,7 @@
 import { MUX_BPF } from "../../../lib/dataplane/kernel-layouts.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { TCP_FIN, TCP_RST } from "../../../lib/packet/tcp.js";
-import { FIRST_BYTES_MAX, LATE_BYTES } from "../handshakes.js";
+import { FIRST_BYTES_MAX } from "../handshakes.js";
 import { KERNEL_LAYOUT, type KernelMemory } from "../offload/kernel-memory.js";
 import type { MemberLoads } from "./member-loads.js";
 
@@ -24,6 +24,9 @@ const RECORDS = MUX_BPF.maps.syn_cache.entries;
 
 /** Interval in ms of ageing `is_rival` from 1 to 2, and from 2 to 0. A rival is thus protected for 5 to 10 s. */
 const AGEING_MS = 5_000;
+
+/** A reset up to this many bytes before an open connection's ISN is an earlier one's: 17 s of Linux's ISN clock. */
+const LATE_BYTES = 2 ** 28;
 
 interface Rival {
   readonly member: number;

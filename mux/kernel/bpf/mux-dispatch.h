@@ -10,7 +10,7 @@
 #define WINDOW_SLOTS 32
 #define FULL_SHARE 256
 #define FIRST_BYTES_MAX 65535 // `mux/dataplane/handshakes.ts`
-#define LATE_BYTES (1u << 28) // `mux/dataplane/handshakes.ts`
+#define LATE_BYTES (1u << 28) // `mux/dataplane/dispatch/syn-cache.ts`
 #define MAY_RETURN 0x10000    // flag added to a backend tag: the SYN gets `RETURNABLE_TTL`
 
 enum rank { READY, WARMING, AVOIDED };
