@@ -90,9 +90,9 @@ async function applyFiles(context: Context, command: Command, files: CheckedFile
       if (steps.length > 1) context.notify("later steps need the first one, so only their text was checked");
       return EXIT.ok;
     }
-    const changed = printOutcomes(output, response.outcomes);
+    const applied = printOutcomes(output, response.outcomes);
     printChosenAddresses(output, objects, response.addresses, "has");
-    if (!response.inForce) awaited.push(...changed);
+    if (!response.inForce) awaited.push(...applied);
     index = response.index;
   }
   if (!options.wait || awaited.length === 0) return EXIT.ok;

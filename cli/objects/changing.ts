@@ -47,15 +47,14 @@ async function isSettled(client: Client, ref: ObjectRef, timeoutMs: number): Pro
   }
 }
 
-/** Prints "vip/web created" for each object. Returns those that really changed. */
+/** Prints "vip/web created" for each object. Returns all, as an unchanged one may not be in force yet either. */
 export function printOutcomes(
   output: { say(line: string): void },
   outcomes: readonly ananta.v1.Outcome[],
 ): readonly ObjectRef[] {
   return outcomes.flatMap(({ kind, tenant, name, change }) => {
     output.say(`${kind.toLowerCase()}/${name} ${change}`);
-    if (!isKind(kind) || change === "unchanged") return [];
-    return [{ kind, tenant, name }];
+    return isKind(kind) ? { kind, tenant, name } : [];
   });
 }
 

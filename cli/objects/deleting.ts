@@ -69,9 +69,9 @@ async function request(context: Context, command: Command, refs: ObjectRef[], op
   }
   const { response } = await client.change(operator.delete, { refs });
   printWarnings(context, response.warnings);
-  const changed = printOutcomes(output, response.outcomes);
+  const deleted = printOutcomes(output, response.outcomes);
   if (!options.wait || response.inForce) return EXIT.ok;
-  const left = await waitInForce(client, changed, {
+  const left = await waitInForce(client, deleted, {
     untilMs,
     waiting: (count) => context.progress.show(`waiting for the MUXes to drop ${count} objects`),
   });

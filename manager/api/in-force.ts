@@ -15,14 +15,14 @@ const LOOK_MS = 2;
 
 /**
  * Returns false when it took longer than `deadlineMs`, or when no MUX is live. The change stays committed in either
- * case.
+ * case. An unchanged object counts, too: the request may repeat one that is not in force yet.
  */
 export async function whenInForce(
   replica: ReplicaView,
   outcomes: readonly ObjectOutcome[],
   deadlineMs: number,
 ): Promise<boolean> {
-  const needsMuxes = outcomes.length === 0 || outcomes.some(({ ref }) => isForMuxes(ref.kind));
+  const needsMuxes = outcomes.some(({ ref }) => isForMuxes(ref.kind));
   /** Applied index at which an object was first seen to be gone. MUXes must have that index, not a later one. */
   const goneAt = new Map<string, number>();
   if (!(await becomesTrue(replica, deadlineMs, () => inForce(replica, outcomes, goneAt)))) return false;

@@ -190,13 +190,12 @@ async function change(
   const expected = command.kind === "apply-objects" ? "objects-applied" : "objects-deleted";
   const { index, value, leftMs } = await commit(replica, request, call, command, expected);
   await replica.whenApplied(index, leftMs()).catch(() => undefined); // only in_force depends on it
-  const changed = value.objects.filter((outcome) => outcome.change !== "unchanged");
   return {
     results: value.objects,
     outcomes: value.objects.map(({ ref, change: what, generation }) => ({ ...ref, change: what, generation })),
     index,
     inForce:
-      (await whenInForce(replica, changed, leftMs())) &&
+      (await whenInForce(replica, value.objects, leftMs())) &&
       value.objects.every(({ ref }) => whyUnannounced(replica.state.object(ref), replica.state) === null),
   };
 }

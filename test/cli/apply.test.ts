@@ -170,6 +170,8 @@ describe("apply", () => {
       `committed at index ${committedAt(site)}, but not in force on all MUXes within 3.0 s: backendpool/web, vip/web. See \`ananta get muxes\`.\n`,
     );
     expect(site.world.nowMs - startMs).toBeLessThan(3_500);
+    const again = await site.run("apply -f web.yaml --timeout 3s", { files: { "web.yaml": WEB } });
+    expect([again.out, again.code]).toEqual(["backendpool/web unchanged\nvip/web unchanged\n", 3]);
     const hurried = await site.run("apply --no-wait -f web.yaml", { files: { "web.yaml": WEB } });
     expect(hurried.code).toBe(0);
   });
