@@ -1,6 +1,6 @@
 /** The last step of a pass: the status that each Service should have after the allocation. It writes nothing. */
 import { groupBy } from "../../lib/core/group-by.js";
-import { backendProblem } from "../translate/backend-problems.js";
+import { backendProblem, servingDips } from "../translate/backend-problems.js";
 import type { BackendChoice } from "../translate/backends.js";
 import { noticesOf } from "../translate/notices.js";
 import { isShortName } from "../translate/owner.js";
@@ -57,7 +57,9 @@ function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceR
   const outcomes = own.map((one) => outcomeOf(site, one, pass.allocationOf, service));
   const isSettled = outcomes.every(({ problem }) => problem === null);
   const backends = outcomes.flatMap(({ family, address, pools: names }) =>
-    address === null || names === undefined ? [] : { family, faults: names.map((name) => poolStatuses.faultsIn(name)) },
+    address === null || names === undefined
+      ? []
+      : { family, names, faults: names.map((name) => poolStatuses.faultsIn(name)) },
   );
   // The report can wait for a pool's first status, whose arrival triggers another pass.
   const lacksStatus = backends.some(({ faults }) => faults.includes(null));
@@ -69,7 +71,12 @@ function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceR
   const judged = isOld ? { ...service, staleRequest: null } : service;
   const status = reportOf(judged, choice, outcomes, [egressProblemOf(service.key), ...ofBackends]);
   const lacksOnlySessions = outcomes.every(({ problem }) => problem === null || problem.lacksSession);
-  const isEarly = lacksStatus && (lacksOnlySessions || status.condition?.status === "True");
+  // An endpoint counts only when the MUXes have it. It may have come during this pass, after its pool was sent.
+  const lacksMember = backends.some(({ family, names }) => {
+    const dips = servingDips(cluster, service, family, choice.kind);
+    return dips.size > 0 && !names.every((name) => poolStatuses.hasAnyInForce(name, dips));
+  });
+  const isEarly = status.condition?.status === "True" ? lacksStatus || lacksMember : lacksStatus && lacksOnlySessions;
   return {
     service,
     report: isEarly ? null : { ...status, notices: noticesOf(service, choice, status, site) },

@@ -27,6 +27,15 @@ export function backendProblem(cluster: Cluster, service: Service, served: Serve
   return ofMembers ?? endpointsProblem(service, endpoints, served);
 }
 
+/** Addresses of the pool members that lead to the Service's serving endpoints. Empty if its pool has all nodes. */
+export function servingDips(cluster: Cluster, service: Service, family: AddressFamily, kind: BackendKind): Set<string> {
+  const serving = cluster.endpointsOf(service, family).filter(({ state }) => state !== "unready");
+  if (kind === "pods") return new Set(serving.map(({ address }) => address));
+  return new Set(
+    service.isLocal ? serving.flatMap(({ node }) => dipOf(cluster.nodes.get(node ?? ""), family) ?? []) : [],
+  );
+}
+
 function endpointsProblem(service: Service, endpoints: readonly Endpoint[], { family }: Served): Problem | null {
   const none = (message: string): Problem => ({ reason: "NoEndpoints", message });
   const serving = endpoints.filter(({ state }) => state !== "unready");

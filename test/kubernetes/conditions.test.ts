@@ -17,10 +17,12 @@ afterEach(() => scene.stop());
 
 const said = (): string => scene.service("web")!.conditions.map(({ reason, message }) => `${reason}: ${message}`)[0]!;
 const WEB = service("web", { ports: [{ protocol: "TCP", port: 80, nodePort: BACKEND_PORT }] });
+const localService = (backends: string) =>
+  podService("web", { externalTrafficPolicy: "Local" }, { "ananta/backends": backends });
 
 test.each(["nodes", "pods"])("with %s as DIPs, a Service is ready only while a call can succeed", async (backends) => {
   scene = await startWithPods("ready");
-  await scene.create(podService("web", { externalTrafficPolicy: "Local" }, { "ananta/backends": backends }));
+  await scene.create(localService(backends));
   expect(said()).toBe("NoEndpoints: no running pod with an ipv4 address has the labels app=web");
   await setEndpoints(scene, "web", [{ ...A, state: "starting" }]);
   expect(said()).toBe("NoEndpoints: none of its endpoints is ready");
@@ -35,6 +37,46 @@ test.each(["nodes", "pods"])("with %s as DIPs, a Service is ready only while a c
   expect(said()).toMatch(/^InForce/);
   await scene.patch("web", { spec: { ports: [{ name: "web", protocol: "TCP", port: 80, targetPort: "htpp" }] } });
   expect(said()).toBe("NoEndpoints: no ready endpoint has the target of port 80");
+});
+
+/** Waits for InForce, and stops the MUX at that moment. Returns each object's phase, and a pool's number of members. */
+async function objectsWhenReady(): Promise<readonly string[]> {
+  for (let ms = 0; ms < 2_000 && !scene.statusOf("web").includes("InForce"); ms++) await scene.site.advance(1);
+  expect(said()).toMatch(/^InForce/);
+  scene.site.world.pause("mux-1");
+  const objects = [...(await scene.objects("Vip")), ...(await scene.objects("BackendPool"))];
+  scene.site.world.resume("mux-1");
+  return objects.map(({ status, backendPool }) => `${status?.phase} ${backendPool?.members?.length ?? "Vip"}`);
+}
+
+test.each(["nodes", "pods"])(
+  "with %s as DIPs, an endpoint that comes during a pass counts in the next",
+  async (kind) => {
+    scene = await startWithPods("endpoint in a pass");
+    scene.site.world.pause("mux-1");
+    createService(scene.api, localService(kind));
+    await scene.site.advance(100);
+    putSlice(scene, "web", [A]);
+    await scene.site.advance(100);
+    scene.site.world.resume("mux-1");
+    expect(await objectsWhenReady()).toEqual(["Ready Vip", "Ready 1"]);
+  },
+);
+
+test.each(["pod", "node", "Service"])("a new controller waits for the MUXes to get a new %s", async (what) => {
+  scene = await startWithPods("takeover");
+  if (what !== "Service") await scene.create(localService(`${what}s`));
+  scene.site.world.pause("mux-1");
+  if (what === "Service") createService(scene.api, WEB);
+  else putSlice(scene, "web", [A]);
+  await scene.site.advance(100);
+  scene.killController("controller");
+  scene.api.delete("/apis/coordination.k8s.io/v1/namespaces/ananta/leases/ananta");
+  await scene.startController("successor");
+  const early = scene.statusOf("web");
+  scene.site.world.resume("mux-1");
+  expect(early).not.toContain("InForce");
+  expect(await objectsWhenReady()).toEqual(["Ready Vip", what === "Service" ? "Ready 2" : "Ready 1"]);
 });
 
 const [ROUTER, VIP] = ["10.0.0.1" as IpAddress, "203.0.113.10" as IpAddress];
