@@ -28,7 +28,7 @@ export async function waitInForce(
     const settled = await Promise.all(left.slice(0, LOOKED_AT_MAX).map((ref) => isSettled(client, ref, timeoutMs)));
     left = left.filter((_, position) => settled[position] !== true);
     if (left.length === 0 || client.clock.nowMs() >= options.untilMs) return left;
-    if (settled.every((one) => one)) continue;
+    if (settled.includes(true)) continue;
     options.waiting(left.length);
     await sleep(client.clock, LOOK_MS);
   }

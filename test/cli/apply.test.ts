@@ -188,6 +188,17 @@ describe("apply", () => {
     );
   });
 
+  it("names only the late object of a large file", async () => {
+    const site = await CliSite.start("apply one late");
+    site.amend(operator.apply, (answer) => (answer.inForce = false));
+    site.amendObjects(({ metadata, status }) => (status!.phase = metadata!.name === "p0" ? "Pending" : "Ready"));
+    const pools = Array.from({ length: 200 }, (_, at) => {
+      return `{apiVersion: ananta/v1, kind: BackendPool, metadata: {name: p${at}}, spec: {members: []}}`;
+    });
+    const { err } = await site.run("apply -f all.yaml --timeout 1s", { files: { "all.yaml": pools.join("\n---\n") } });
+    expect(err).toContain("within 1.0 s: backendpool/p0. See");
+  });
+
   // The change is committed. Only then the replica refuses to report its progress.
   it.each(["FAILED_PRECONDITION", "NOT_LEADER", "BEHIND", "INTERNAL"] as const)(
     "keeps waiting when a check after the commit fails with %s, and exits 3 at the deadline, never as if nothing was done",
