@@ -1,6 +1,6 @@
 /** The last step of a pass: the status that each Service should have after the allocation. It writes nothing. */
 import { groupBy } from "../../lib/core/group-by.js";
-import { backendProblem, servingDips } from "../translate/backend-problems.js";
+import { backendProblem, ENDPOINTS_PENDING } from "../translate/backend-problems.js";
 import type { BackendChoice } from "../translate/backends.js";
 import { noticesOf } from "../translate/notices.js";
 import { isShortName } from "../translate/owner.js";
@@ -63,20 +63,24 @@ function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceR
   );
   // The report can wait for a pool's first status, whose arrival triggers another pass.
   const lacksStatus = backends.some(({ faults }) => faults.includes(null));
-  const ofBackends = backends.map(({ family, faults }) =>
-    backendProblem(cluster, service, { family, kind: choice.kind, faults: faults.flatMap((each) => each ?? []) }),
+  const ofBackends = backends.map(({ family, names, faults }) =>
+    backendProblem(cluster, service, {
+      family,
+      kind: choice.kind,
+      faults: faults.flatMap((each) => each ?? []),
+      hasAnyInForce: (dips) => names.every((name) => poolStatuses.hasAnyInForce(name, dips)),
+    }),
   );
   // A short name shows a Vip from release 0.4.0 or older, which ignored other balancers' annotations. It stays ready.
   const isOld = outcomes.some(({ address }) => isShortName(site.vipAt(address ?? "")?.name ?? ""));
   const judged = isOld ? { ...service, staleRequest: null } : service;
   const status = reportOf(judged, choice, outcomes, [egressProblemOf(service.key), ...ofBackends]);
   const lacksOnlySessions = outcomes.every(({ problem }) => problem === null || problem.lacksSession);
-  // An endpoint counts only when the MUXes have it. It may have come during this pass, after its pool was sent.
-  const lacksMember = backends.some(({ family, names }) => {
-    const dips = servingDips(cluster, service, family, choice.kind);
-    return dips.size > 0 && !names.every((name) => poolStatuses.hasAnyInForce(name, dips));
-  });
-  const isEarly = status.condition?.status === "True" ? lacksStatus || lacksMember : lacksStatus && lacksOnlySessions;
+  const awaitsEndpoints = status.condition?.message === ENDPOINTS_PENDING.message;
+  // A new Service also waits for the status that has its endpoints in force. That saves a write and an Event.
+  const isEarly = lacksStatus
+    ? lacksOnlySessions || awaitsEndpoints || status.condition?.status === "True"
+    : awaitsEndpoints && service.ingress.length === 0;
   return {
     service,
     report: isEarly ? null : { ...status, notices: noticesOf(service, choice, status, site) },

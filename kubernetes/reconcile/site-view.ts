@@ -265,8 +265,11 @@ export class SiteView {
       const { name = "", generation = 0, change = "" } = outcomeOf.get(key) ?? {};
       // Cache the Vip with the address that the Managers chose: later passes name it, and must compare as equal.
       const object = sent.vip ? { ...sent, vip: { ...sent.vip, address: addressOf.get(name) ?? "" } } : sent;
-      const isInForce = inForce && (areNewAnnounced || change !== "created");
-      const state = { isInForce, networkProblem: this.#stored.get(key)?.vip?.networkProblem ?? null };
+      const before = this.#stored.get(key)?.vip;
+      // `inForce` is false if any object of the request is late, which does not concern the unchanged ones.
+      const wasInForce = change === "unchanged" && before?.isInForce === true;
+      const isInForce = wasInForce || (inForce && (areNewAnnounced || change !== "created"));
+      const state = { isInForce, networkProblem: before?.networkProblem ?? null };
       this.#wrote(key, { ...this.#storedOf(object, this.#textOf(object), state), generation });
       if (change !== "unchanged") this.#log.info(`object ${change}`, { object: key, address: object.vip?.address });
     }

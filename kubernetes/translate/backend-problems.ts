@@ -18,22 +18,33 @@ interface Served {
   readonly kind: BackendKind;
   /** Faults in all pools of the Service. */
   readonly faults: readonly MemberFault[];
+  /** True if, at all MUXes, each of its pools has one of these addresses. */
+  readonly hasAnyInForce: (dips: ReadonlySet<string>) => boolean;
 }
+
+export const ENDPOINTS_PENDING: Problem = { reason: "Pending", message: "not all MUXes have its endpoints yet" };
 
 export function backendProblem(cluster: Cluster, service: Service, served: Served): Problem | null {
   const endpoints = cluster.endpointsOf(service, served.family);
   const ready = endpoints.filter(({ state }) => state === "ready");
   const ofMembers = served.kind === "pods" ? podsProblem(ready, served) : nodesProblem(cluster, service, ready, served);
-  return ofMembers ?? endpointsProblem(service, endpoints, served);
+  return ofMembers ?? endpointsProblem(service, endpoints, served) ?? muxProblem(cluster, service, endpoints, served);
 }
 
-/** Addresses of the pool members that lead to the Service's serving endpoints. Empty if its pool has all nodes. */
-export function servingDips(cluster: Cluster, service: Service, family: AddressFamily, kind: BackendKind): Set<string> {
-  const serving = cluster.endpointsOf(service, family).filter(({ state }) => state !== "unready");
-  if (kind === "pods") return new Set(serving.map(({ address }) => address));
-  return new Set(
-    service.isLocal ? serving.flatMap(({ node }) => dipOf(cluster.nodes.get(node ?? ""), family) ?? []) : [],
-  );
+/** An endpoint counts only when the MUXes have it. It may have come during the pass, after its pool was sent. */
+function muxProblem(
+  cluster: Cluster,
+  service: Service,
+  endpoints: readonly Endpoint[],
+  served: Served,
+): Problem | null {
+  if (served.kind === "nodes" && !service.isLocal) return null; // its pool does not depend on the endpoints
+  const dips = endpoints
+    .filter(({ state }) => state !== "unready")
+    .flatMap(({ address, node }) =>
+      served.kind === "pods" ? address : (dipOf(cluster.nodes.get(node ?? ""), served.family) ?? []),
+    );
+  return dips.length === 0 || served.hasAnyInForce(new Set(dips)) ? null : ENDPOINTS_PENDING;
 }
 
 function endpointsProblem(service: Service, endpoints: readonly Endpoint[], { family }: Served): Problem | null {

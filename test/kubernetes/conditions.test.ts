@@ -8,7 +8,7 @@ import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { ALL_ROUTED } from "../../lib/dataplane/placement.js";
 import { withFields } from "../../lib/rpc/message.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { A, answering, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
+import { A, answering, B, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
 import { NODES, service, SERVICES } from "./resources.js";
 import { createService, NODE_ADDRESSES, Scene } from "./scene.js";
 
@@ -77,6 +77,26 @@ test.each(["pod", "node", "Service"])("a new controller waits for the MUXes to g
   scene.site.world.resume("mux-1");
   expect(early).not.toContain("InForce");
   expect(await objectsWhenReady()).toEqual(["Ready Vip", what === "Service" ? "Ready 2" : "Ready 1"]);
+});
+
+test("a write that a late MUX holds up makes only the changed Service wait, also at a takeover", async () => {
+  scene = await startWithPods("late write");
+  putSlice(scene, "web", [A]);
+  await scene.create(podService("web"), service("other", {}, { "ananta/backends": "nodes" }));
+  await scene.stopController();
+  putSlice(scene, "web", [B]);
+  const [env, endpoints] = [scene.site.world.env("successor"), scene.site.managers.apiAddresses];
+  const client = new ObjectClient({ env, endpoints, timeoutMs: 500 }); // ends before the MUX counts as lost
+  scene.site.world.pause("mux-1");
+  const { patches } = scene.api;
+  await scene.startController("successor", { backends: "pods", client });
+  const early = [said(), scene.service("other")?.conditions[0]?.reason, scene.api.patches - patches];
+  scene.site.world.resume("mux-1");
+  expect(early).toEqual(["Pending: not all MUXes have its endpoints yet", "InForce", 1]);
+  await scene.settle();
+  expect(said()).toMatch(/^InForce/);
+  await scene.stopController("successor");
+  client.close();
 });
 
 const [ROUTER, VIP] = ["10.0.0.1" as IpAddress, "203.0.113.10" as IpAddress];
