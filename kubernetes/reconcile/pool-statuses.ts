@@ -16,8 +16,8 @@ interface PoolStatus {
   readonly hasSoundMember: boolean;
   /** Members that were up when the pool was last Ready, that is, in force at all MUXes. Formatted by `keyOf`. */
   readonly inForce: readonly string[];
-  /** Addresses of all members at that time, whatever their health. */
-  readonly dipsInForce: readonly string[];
+  /** Addresses of all members at that time, whatever their health. Null: it has not been seen Ready yet. */
+  readonly dipsInForce: readonly string[] | null;
 }
 
 const FAULTS = ["no-host", "silent", "pending", "failing"] as const;
@@ -65,9 +65,9 @@ export class PoolStatuses {
     return (member) => keys.has(keyOf(member));
   }
 
-  /** True if all MUXes have at least one of these addresses in the pool. O(the pool's members). */
-  hasAnyInForce(pool: string, dips: ReadonlySet<string>): boolean {
-    return this.#pools.get(pool)?.dipsInForce.some((dip) => dips.has(dip)) === true;
+  /** True if all MUXes have at least one of these addresses in the pool; null: not known. O(the pool's members). */
+  hasAnyInForce(pool: string, dips: ReadonlySet<string>): boolean | null {
+    return this.#pools.get(pool)?.dipsInForce?.some((dip) => dips.has(dip)) ?? null;
   }
 
   /** Watches the pools until the signal ends it. */
@@ -116,7 +116,7 @@ export class PoolStatuses {
       faults,
       hasSoundMember: faults.length < members.length,
       inForce: isReady ? members.filter((_, at) => healthAt(at) === "up").map(keyOf) : (before?.inForce ?? []),
-      dipsInForce: isReady ? members.flatMap(({ dip }) => dip ?? []) : (before?.dipsInForce ?? []),
+      dipsInForce: isReady ? members.flatMap(({ dip }) => dip ?? []) : (before?.dipsInForce ?? null),
     };
     if (isEqual(before, after)) return;
     this.#pools.set(name, after);

@@ -5,7 +5,7 @@ import type { BackendChoice } from "../translate/backends.js";
 import { noticesOf } from "../translate/notices.js";
 import { isShortName } from "../translate/owner.js";
 import type { Service } from "../translate/resources.js";
-import { releaseOf, type Report, reportOf } from "../translate/status.js";
+import { conditionOf, conditionType, releaseOf, type Report, reportOf } from "../translate/status.js";
 import { type Allocations, obsoleteOf } from "./allocation.js";
 import { outcomeOf, type PlannedFrontend } from "./frontends.js";
 import type { PassInput, Plan } from "./plan.js";
@@ -52,7 +52,7 @@ export function report(input: PassInput, plan: Plan, allocationOf: Allocations):
 }
 
 function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceResult {
-  const { cluster, site, poolStatuses, egressProblemOf } = pass.input;
+  const { owner, cluster, site, poolStatuses, egressProblemOf } = pass.input;
   const own = service.families.flatMap((family) => pass.plan.families.filter((one) => one.family === family));
   const outcomes = own.map((one) => outcomeOf(site, one, pass.allocationOf, service));
   const isSettled = outcomes.every(({ problem }) => problem === null);
@@ -63,12 +63,14 @@ function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceR
   );
   // The report can wait for a pool's first status, whose arrival triggers another pass.
   const lacksStatus = backends.some(({ faults }) => faults.includes(null));
+  // A controller that takes over while a pool changes does not know the former members, and trusts the condition.
+  const wasReady = conditionOf(service, conditionType(owner.loadBalancerClass))?.status === "True";
   const ofBackends = backends.map(({ family, names, faults }) =>
     backendProblem(cluster, service, {
       family,
       kind: choice.kind,
       faults: faults.flatMap((each) => each ?? []),
-      hasAnyInForce: (dips) => names.every((name) => poolStatuses.hasAnyInForce(name, dips)),
+      hasAnyInForce: (dips) => names.every((name) => poolStatuses.hasAnyInForce(name, dips) ?? wasReady),
     }),
   );
   // A short name shows a Vip from release 0.4.0 or older, which ignored other balancers' annotations. It stays ready.
@@ -84,6 +86,6 @@ function ofServed(pass: Pass, service: Service, choice: BackendChoice): ServiceR
   return {
     service,
     report: isEarly ? null : { ...status, notices: noticesOf(service, choice, status, site) },
-    isSettled,
+    isSettled: isSettled && (isEarly || !awaitsEndpoints), // the watch of the pools may be stale
   };
 }

@@ -8,7 +8,7 @@ import type { IpAddress, Port } from "../../lib/core/brands.js";
 import { ALL_ROUTED } from "../../lib/dataplane/placement.js";
 import { withFields } from "../../lib/rpc/message.js";
 import { BACKEND_PORT } from "../../sandbox/site.js";
-import { A, answering, B, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
+import { A, answering, B, C, podService, putSlice, setEndpoints, startWithPods } from "./pod-scene.js";
 import { NODES, service, SERVICES } from "./resources.js";
 import { createService, NODE_ADDRESSES, Scene } from "./scene.js";
 
@@ -63,38 +63,50 @@ test.each(["nodes", "pods"])(
   },
 );
 
+/** Kills the controller once it has sent the last change. Its successor need not wait for the lease. */
+async function replaceController(options: Parameters<Scene["startController"]>[1] = {}): Promise<void> {
+  await scene.site.advance(100);
+  scene.killController("controller");
+  scene.api.delete("/apis/coordination.k8s.io/v1/namespaces/ananta/leases/ananta");
+  await scene.startController("successor", options);
+}
+
 test.each(["pod", "node", "Service"])("a new controller waits for the MUXes to get a new %s", async (what) => {
   scene = await startWithPods("takeover");
   if (what !== "Service") await scene.create(localService(`${what}s`));
   scene.site.world.pause("mux-1");
   if (what === "Service") createService(scene.api, WEB);
   else putSlice(scene, "web", [A]);
-  await scene.site.advance(100);
-  scene.killController("controller");
-  scene.api.delete("/apis/coordination.k8s.io/v1/namespaces/ananta/leases/ananta");
-  await scene.startController("successor");
+  await replaceController();
   const early = scene.statusOf("web");
   scene.site.world.resume("mux-1");
   expect(early).not.toContain("InForce");
   expect(await objectsWhenReady()).toEqual(["Ready Vip", what === "Service" ? "Ready 2" : "Ready 1"]);
 });
 
-test("a write that a late MUX holds up makes only the changed Service wait, also at a takeover", async () => {
+test("beside a late MUX, only a Service with none of its endpoints in force waits, also at a takeover", async () => {
   scene = await startWithPods("late write");
   putSlice(scene, "web", [A]);
   await scene.create(podService("web"), service("other", {}, { "ananta/backends": "nodes" }));
-  await scene.stopController();
-  putSlice(scene, "web", [B]);
   const [env, endpoints] = [scene.site.world.env("successor"), scene.site.managers.apiAddresses];
   const client = new ObjectClient({ env, endpoints, timeoutMs: 500 }); // ends before the MUX counts as lost
-  scene.site.world.pause("mux-1");
-  const { patches } = scene.api;
-  await scene.startController("successor", { backends: "pods", client });
-  const early = [said(), scene.service("other")?.conditions[0]?.reason, scene.api.patches - patches];
-  scene.site.world.resume("mux-1");
-  expect(early).toEqual(["Pending: not all MUXes have its endpoints yet", "InForce", 1]);
-  await scene.settle();
-  expect(said()).toMatch(/^InForce/);
+  const whileMuxIsLate = async (change: () => Promise<unknown>) => {
+    const { patches } = scene.api;
+    scene.site.world.pause("mux-1");
+    await change();
+    const seen = [said(), scene.api.patches - patches];
+    scene.site.world.resume("mux-1");
+    await scene.settle();
+    expect(said()).toMatch(/^InForce/);
+    return seen;
+  };
+  const takeOver = async (): Promise<void> => {
+    putSlice(scene, "web", [A, B]);
+    await replaceController({ backends: "pods", client });
+  };
+  expect(await whileMuxIsLate(takeOver)).toEqual([expect.stringMatching(/^InForce/), 0]);
+  const replacePods = () => setEndpoints(scene, "web", [C]);
+  expect(await whileMuxIsLate(replacePods)).toEqual(["Pending: not all MUXes have its endpoints yet", 1]);
   await scene.stopController("successor");
   client.close();
 });
