@@ -254,6 +254,9 @@ export class Reconciler {
     for (const [group, { reports, isSettled }] of result.groups) {
       for (const [service, report] of reports) this.#write(service, report);
       this.#settle(group, isSettled);
+      // Changes of conditions, labels or finalizers do not mark an unsettled group. If one came during this pass, the
+      // status patch will conflict, and no resync retries a settled group.
+      if (isSettled && reports.some(([one]) => this.#input.cluster.service(one.key) !== one)) this.#mark([group]);
     }
     if (egress !== null) {
       const { reports, isSettled } = egress.result(result.allocationOf);

@@ -31,7 +31,7 @@ export class StatusWriter {
 
   /**
    * `report` refers to this version of the Service. If a newer version exists, the API server refuses the patch, and
-   * the newer version triggers another pass.
+   * the newer version triggers another pass. For an unsettled group, that pass may wait for the next resync.
    */
   write(service: Service, report: Report): void {
     if (isEqual(this.#reports.get(service), report)) return;

@@ -111,6 +111,25 @@ test("beside a late MUX, only a Service with none of its endpoints in force wait
   client.close();
 });
 
+test.each([
+  ["a finalizer", { metadata: { finalizers: ["example.com/backup"] } }],
+  ["a label", { metadata: { labels: { team: "shop" } } }],
+  ["another status", { status: { conditions: [{ type: "example.com/Dns", status: "True", reason: "Published" }] } }],
+])("a refused Service becomes ready although it gets %s during the pass that serves it", async (_, patch) => {
+  scene = await startWithPods("write in a pass");
+  for (const name of ["first", "web"])
+    await scene.create(service(name, {}, { "ananta/backends": "nodes", "ananta/addresses": "203.0.113.10" }));
+  expect(scene.statusOf("web")).toBe("Refused");
+  scene.site.world.pause("mux-1");
+  scene.api.patch(`${SERVICES}/web`, { metadata: { annotations: { "ananta/addresses": "203.0.113.11" } } });
+  await scene.site.advance(100);
+  scene.api.patch(`${SERVICES}/web`, patch);
+  await scene.site.advance(100);
+  scene.site.world.resume("mux-1");
+  await scene.settle();
+  expect(scene.statusOf("web")).toBe("InForce 203.0.113.11");
+});
+
 const [ROUTER, VIP] = ["10.0.0.1" as IpAddress, "203.0.113.10" as IpAddress];
 
 /** Declares for the site's MUX what one with BGP would. */
