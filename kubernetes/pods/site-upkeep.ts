@@ -20,12 +20,14 @@ export const prepareSite = (
 ): Promise<void> =>
   applyPools(client, addresses.length === 0 ? pools : { ...pools, kubernetes: { addresses: [...addresses] } });
 
+const NOT_APPLIED = "the Managers do not have the AddressPools yet";
+
 /** Applies the chart's pools once per cluster epoch. An invalid pool causes an Event, and blocks no other work. */
 export class Preparation {
   /** The last epoch that has the pools. */
   epoch: number | null = null;
   /** Reason why the current epoch lacks the pools. */
-  problem = "the Managers do not have the AddressPools yet";
+  problem = NOT_APPLIED;
   readonly #env: ControllerEnv;
   readonly #namespace: Namespace;
 
@@ -40,6 +42,7 @@ export class Preparation {
       await prepare();
       await this.#namespace.setKey(STATE_MAP, ADDRESSES_PROBLEM, null);
       this.epoch = epoch;
+      this.problem = NOT_APPLIED;
     } catch (caught) {
       const error = AnantaError.from(caught);
       if (isRefusal(error)) await this.#warn(`the Managers refuse the chart's addresses: ${error.message}`);

@@ -329,7 +329,8 @@ test.each([
   const namespace = new Namespace(scene.api.client(env.clock), "ananta");
   scene.api.create(namespace.pathOf("podtemplates"), { metadata: { name: "ananta-manager" } });
   const preparation = new Preparation(env, namespace);
-  const step = (text: string) => scene.run(preparation.step(1, () => prepareSite(scene.operator, [text])));
+  const step = (text: string, epoch = 1) =>
+    scene.run(preparation.step(epoch, () => prepareSite(scene.operator, [text])));
   const afterRebuild = () => Promise.reject(new AnantaError("SESSION_EXPIRED", "the session has ended"));
   await expect(scene.run(preparation.step(1, afterRebuild))).rejects.toThrow("session");
   for (let attempt = 0; attempt < 2; attempt++) await expect(step(range)).rejects.toThrow(hint);
@@ -339,6 +340,8 @@ test.each([
   expect(published()).toEqual([{ "problem.addresses": preparation.problem }]);
   await step(`${OWN} - ${OTHER}`);
   expect([preparation.epoch, published()]).toEqual([1, [{}]]);
+  await expect(step(range, 2)).rejects.toThrow(hint); // the same refusal after a rebuild is reported again
+  expect(published()).toEqual([{ "problem.addresses": expect.stringContaining(hint) as string }]);
 });
 
 test("a range that includes the address of a node gives it to no Service", async () => {
