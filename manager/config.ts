@@ -11,6 +11,7 @@ import { dnsSettings } from "./dns/settings.js";
 import type { DnsConfig } from "./dns/zone.js";
 import { AUDIT_SETTINGS, type AuditSettings } from "./history/change-history.js";
 import { HISTORY_SETTINGS, type HistorySettings } from "./history/ownership-history.js";
+import { DELTA_ENTRIES } from "./projection/effect-log.js";
 import { MUX_TIMINGS, type MuxTimings } from "./stages/mux-pool-management.js";
 import { REQUEST_RATES, type RequestRates } from "./stages/request-buckets.js";
 
@@ -85,6 +86,11 @@ export const managerSettings = z.object({
   muxTimeoutMs: integer(MUX_TIMEOUT_MS, 600_000).default(MUX_TIMEOUT_MS),
   /** Number of applied entries between two snapshots. Half as many stay in the log, for replicas that lag a little. */
   snapshotEveryEntries: integer(100, 1_000_000).default(RAFT_TIMINGS.snapshotEveryEntries),
+  /**
+   * Number of log entries whose changes stay in memory, up to 500,000 changes in all. A MUX or agent that is further
+   * behind gets its whole view. Keep it well above the entries of 3 s, because an idle agent lags that much.
+   */
+  deltaEntries: integer(100, 500_000).default(DELTA_ENTRIES),
   /**
    * The first replicas of the cluster, including this one; later members are in the log. A replica that joins lists
    * itself and some of the others. These addresses win over those in the log.

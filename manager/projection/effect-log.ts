@@ -22,18 +22,20 @@ const NO_CHANGES: readonly never[] = [];
 /** Parts of an applied entry that are kept. Its results are not, because they may be large. */
 type Effects = Pick<AppliedBatch, "index" | "muxChanges" | "hostChanges">;
 
-/** Maximum number of entries kept. At 1,000 entries/s this covers 16 s, well beyond the switch to another replica. */
-const ENTRIES_MAX = 16_384;
+/** Default number of entries kept. At 1,000 entries/s this covers 16 s, well beyond the switch to another replica. */
+export const DELTA_ENTRIES = 16_384;
 /** Maximum number of changes kept over all entries, about 100 MB. One entry, such as a large VIP, may have 100,000. */
 const CHANGES_MAX = 500_000;
 
 export class EffectLog {
+  readonly #entriesMax: number;
   #entries = new Fifo<Effects>();
   #changes = 0;
   /** Index after which the effects of all entries are kept. */
   #after: LogIndex;
 
-  constructor(after: LogIndex) {
+  constructor(after: LogIndex, entriesMax = DELTA_ENTRIES) {
+    this.#entriesMax = entriesMax;
     this.#after = after;
   }
 
@@ -51,7 +53,7 @@ export class EffectLog {
     const { index, muxChanges, hostChanges } = batch;
     this.#entries.push({ index, muxChanges, hostChanges });
     this.#changes += changesOf(batch);
-    while (this.#entries.length > ENTRIES_MAX || this.#changes > CHANGES_MAX) this.#evictOldest();
+    while (this.#entries.length > this.#entriesMax || this.#changes > CHANGES_MAX) this.#evictOldest();
   }
 
   #evictOldest(): void {

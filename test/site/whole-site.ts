@@ -41,6 +41,8 @@ export interface WholeSiteOptions extends SiteShape {
   readonly keepsMuxViews?: boolean;
   /** Feature level at which the site is founded. Default: the newest. */
   readonly featureLevel?: number;
+  /** The Managers' setting of this name. */
+  readonly deltaEntries?: number;
   /** Number of hosts that are started at once. Default: all. */
   readonly hostsAtStart?: number;
   /** True gives every process a certificate, as with `tls: required`. Default: connections are in plain text. */
@@ -88,6 +90,7 @@ export class WholeSite extends VirtualSite {
       overrides: {
         builtInNetwork: options.isBuiltIn === true ? 7_400 : null,
         initialFeatureLevel: options.featureLevel,
+        ...(options.deltaEntries === undefined ? {} : { deltaEntries: options.deltaEntries }),
       },
       filter: options.filter,
     });

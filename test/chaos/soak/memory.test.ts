@@ -30,7 +30,7 @@ const BOUNDED: Readonly<Record<string, string>> = {
   "LastGenerations.#last": "4,096 deleted objects",
   "Sessions.#sessions": "ten minutes",
   "Watches.#journal": "8,192 changes",
-  "EffectLog.#entries": "16,384 entries",
+  "EffectLog.#entries": "deltaEntries",
   "closure.messages": "the same",
   "RaftLog.#entries": "snapshotEveryEntries",
   "LevelStorage.#opened": "the same",
