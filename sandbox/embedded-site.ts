@@ -22,7 +22,7 @@ import type { EcmpMode } from "./router-model.js";
 import {
   type ChildPlan,
   childPlans,
-  type LocatorFamily,
+  type PlanOptions,
   planSite,
   portsOf,
   type SitePlan,
@@ -32,7 +32,7 @@ import { connectedHosts, leaderOf, muxesOf, SiteWatch, type SiteStatus } from ".
 import { type Missing, Waiter } from "./waiter.js";
 import { WorkingTime } from "./working-time.js";
 
-export interface SiteOptions {
+export interface SiteOptions extends Pick<PlanOptions, "locators" | "managers"> {
   /** Data folder, locked by the caller. */
   readonly folder: DataFolder;
   readonly portBase: number;
@@ -41,8 +41,6 @@ export interface SiteOptions {
   /** True: pending waits fail whenever a child exits unexpectedly. Default: only while the site is starting. */
   readonly needsAllChildren?: boolean;
   readonly ecmp: EcmpMode;
-  /** Address family of the outer headers; default "ipv4". */
-  readonly locators?: LocatorFamily;
   /** Zone of the Managers' DNS servers; null: they have none. */
   readonly dnsZone?: string | null;
   /** Election timeout of the Managers; absent: their default. */
@@ -123,7 +121,7 @@ export class EmbeddedSite {
 
   /** Starts the site. Throws a LauncherError with one clear line when it cannot. */
   static async start(env: Env, options: SiteOptions): Promise<EmbeddedSite> {
-    const plan = planSite(options.portBase, { ...given({ locators: options.locators }), ipv6Backends: true });
+    const plan = planSite(options.portBase, { ...options, ipv6Backends: true });
     const { folder } = options;
     const site = folder.site(() => hex(env.entropy(16)));
     const taken = await firstPortInUse(portsOf(plan));

@@ -100,14 +100,16 @@ export interface PlanOptions {
   readonly locators?: LocatorFamily;
   /** True: each host also has an IPv6 backend. Default: false. */
   readonly ipv6Backends?: boolean;
+  /** Number of Managers, at most 5, which is the default. */
+  readonly managers?: number;
 }
 
-export function planSite(portBase: number, { locators = "ipv4", ipv6Backends = false }: PlanOptions = {}): SitePlan {
+export function planSite(portBase: number, { locators = "ipv4", ipv6Backends, managers }: PlanOptions = {}): SitePlan {
   const at = (offset: number): string => `127.0.0.1:${portBase + offset}`;
   const upTo = (count: number): readonly number[] => Array.from({ length: count }, (_, index) => index + 1);
   return {
     portBase,
-    managers: upTo(5).map((n) => ({
+    managers: upTo(managers ?? 5).map((n) => ({
       nodeId: n,
       name: `manager-${n}`,
       api: at(n),

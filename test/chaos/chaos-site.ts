@@ -78,13 +78,14 @@ export class ChaosSite {
     readonly usesHostNames: boolean;
     /** True: the servers found and join the site, as with `ananta init` and `join`. */
     readonly isJoined: boolean;
+    readonly managers: number;
     readonly onEvent: (text: string) => void;
   }): Promise<ChaosSite> {
     const folder = new DataFolder(options.path);
     folder.lock();
     const block = await freePortBlock(PORT_SPAN + 1 + LINKS_MAX, options.portsFrom);
     const portBase = block - 1;
-    const plan = planSite(portBase);
+    const plan = planSite(portBase, options);
     const plans = options.usesHostNames ? withHostNames : childPlans;
     const servers = options.isJoined ? await JoinedServers.found(folder, plan, plans) : null;
     const env = createNodeEnv({
@@ -106,6 +107,7 @@ export class ChaosSite {
     const site = await EmbeddedSite.start(env, {
       folder,
       portBase,
+      managers: options.managers,
       restart: false,
       ecmp: "plain",
       children,

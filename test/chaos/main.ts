@@ -21,7 +21,7 @@ import { Nemesis } from "./nemesis.js";
 import { isChosen, parseOptions, type Options, seedLine } from "./options.js";
 import { RouteWatch } from "./promises/route-watch.js";
 import { report, type Result } from "./report.js";
-import { soak, SOAK_SETTINGS } from "./soak/soak.js";
+import { soak, SOAK_MANAGERS, SOAK_SETTINGS } from "./soak/soak.js";
 import { QUARANTINE_MS } from "./workload.js";
 
 const WARM_UP_MS = 2_000;
@@ -52,9 +52,10 @@ async function run(options: Options): Promise<boolean> {
   print(seedLine(options));
   Object.assign(process.env, { ANANTA_CHAOS_MODE: mode }, mode === "soak" ? SOAK_SETTINGS : {}); // for the children
   const kind = { cutsLinks: mode !== "soak", usesHostNames: hasSlowFaults(options), isJoined: mode === "all" };
+  const managers = mode === "soak" ? SOAK_MANAGERS : 5;
   const { path } = temporaryFolder("chaos"); // removed when this process ends
   return withEvidence({ name: mode === "soak" ? "soak" : "chaos", folder: path }, async () => {
-    const chaos = await ChaosSite.start({ path, seed, portsFrom, ...kind, onEvent: note });
+    const chaos = await ChaosSite.start({ path, seed, portsFrom, ...kind, managers, onEvent: note });
     const result = await (mode === "soak" ? soak(chaos, options, { print, say }) : injectFaults(chaos, options));
     if (result.violations > 0) await keepEvidence(`seed ${seed}: ${result.violations} violations`);
     await chaos.stop();

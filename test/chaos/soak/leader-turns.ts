@@ -1,7 +1,7 @@
 /**
  * Lets each Manager lead once at the start, and the last one for the rest of the run. A Manager's heap is larger while
  * it leads, and stays about 1.5 MiB larger after its first term. If only elections chose the leader, a Manager that
- * wins one late in the run would seem to leak, and a leak of the leader would be spread over five heaps.
+ * wins one late in the run would seem to leak, and a leak of the leader would be spread over all heaps.
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 

@@ -34,7 +34,11 @@ export const SOAK_SETTINGS = {
   ANANTA_AUDIT_RECORDS_MAX: "5000",
   ANANTA_FLOW_RECORDS: "1024",
   ANANTA_SNAPSHOT_EVERY_ENTRIES: "1000",
+  ANANTA_DELTA_ENTRIES: "1000", // the default holds 35 MiB here, which would vary by more than the heap's margin
 };
+
+/** Five Managers leave two cores no reserve. The rate then follows the computer's speed, and the heaps the rate. */
+export const SOAK_MANAGERS = 3;
 
 interface Output {
   readonly print: (line: string) => void;
