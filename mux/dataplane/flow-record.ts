@@ -41,7 +41,7 @@ export const CLOSED = 1 << 28;
 export const HAS_SUCCESSOR = 1 << 29;
 /** The flow is offloaded: the eBPF program forwards its packets, and reports only its end to the pipeline. */
 export const HANDED_OVER = 1 << 30;
-/** The flow is trusted. The eBPF program reads this when it moves flows itself, while the process is late. */
+/** The flow is trusted, and no handshake that reuses its entry is known to be incomplete (H7 in `handshakes.ts`). */
 export const HAS_OPENED = 1 << 31;
 
 // Words of a record.

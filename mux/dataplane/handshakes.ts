@@ -18,13 +18,15 @@
  * (H5) A handshake that the pipeline forwards also becomes a pending flow in the kernel. A flood evicts its untrusted
  *      entry within a round trip, and second chance does not find a member that has left the pool.
  * (H6) A late SYN of a closed connection does not replace its successor.
+ * (H7) A SYN that reuses a closed flow's entry clears `HAS_OPENED`, and the client's next segment sets it. In between,
+ *      the entry is no open connection, so a copy of the SYN may go to another member, and becomes a successor.
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST } from "../../lib/packet/tcp.js";
 import { CLASS_SHIFT } from "./flow-record.js";
-import { CLOSED, type FlowTable, HAS_SUCCESSOR } from "./flow-table.js";
+import { CLOSED, type FlowTable, HAS_OPENED, HAS_SUCCESSOR } from "./flow-table.js";
 import type { KernelTables } from "./offload/kernel-tables.js";
 import type { MemberTable } from "./members.js";
 
@@ -64,20 +66,23 @@ export class Handshakes {
 
   /**
    * Records that a SYN with the five-tuple of `entry` went to `member`. `header` has the client's address. Returns the
-   * entry if it now leads to this member, else `NOT_FOUND`.
+   * entry if it now leads to this member, else `NOT_FOUND`. `isReport`: the eBPF program has forwarded the SYN, and
+   * perhaps later segments, so `HAS_OPENED` must stay as the program has left it.
    */
-  begin(entry: number, header: PacketHeader, member: number, sequence: number, now: number): number {
+  begin(entry: number, header: PacketHeader, member: number, sequence: number, now: number, isReport = false): number {
     const flows = this.#flows;
     const generation = this.#members.generation(member, PROTOCOL_TCP);
     const isValid = this.isValid(entry);
     flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
       // A SYN neither makes the flow trusted nor extends its lifetime.
+      if (!isReport && flows.has(entry, CLOSED)) flows.unmark(entry, HAS_OPENED); // (H7)
       flows.setIsn(entry, sequence);
       return entry;
     }
     if (isValid && flows.isTrusted(entry)) {
-      if (this.#isCopy(entry, sequence)) return NOT_FOUND; // (H1)
+      if (this.#isCopy(entry, sequence) && flows.has(entry, HAS_OPENED)) return NOT_FOUND; // (H1)
+      if (this.#isCopy(entry, sequence)) flows.mark(entry, CLOSED); // the first copy had cleared the mark (H7)
       const successor = flows.insertSuccessor(entry, header, member, generation, now);
       if (successor !== NOT_FOUND) flows.setIsn(successor, sequence);
       // Without room for a successor, the SYN replaces the old connection only if the client has closed it.

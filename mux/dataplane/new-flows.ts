@@ -47,8 +47,8 @@ export class NewFlows {
       if (2 * this.#flows.sizeOf(UNTRUSTED) < this.#flows.quotaOf(UNTRUSTED)) this.#insert(this.#header, words, at);
     } else if (startsTcpFlow(this.#header)) {
       const member = this.#memberOf(words, at);
-      const isn = words[at + NEW_FLOW.isn]!;
-      if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, isn, words[at + NEW_FLOW.now]!);
+      const [isn, now] = [words[at + NEW_FLOW.isn]!, words[at + NEW_FLOW.now]!];
+      if (member !== NOT_FOUND) this.#handshakes.begin(entry, this.#header, member, isn, now, true);
     }
   };
 
@@ -99,8 +99,7 @@ export class NewFlows {
 
   /** True if the eBPF program has since redispatched the record's flow (`mux-returns.h`, B3). Call `#find` first. */
   #isOutdated(words: Int32Array, at: number): boolean {
-    const id = at + NEW_FLOW.id;
-    const [vipId, ports] = [words[id + ID.vip_id]!, words[id + ID.ports]!];
+    const [vipId, ports] = [words[at + NEW_FLOW.id + ID.vip_id]!, words[at + NEW_FLOW.id + ID.ports]!];
     const tableHash = this.#flows.index.tableHashOf(this.#header, vipId, ports, this.#header.protocol);
     return this.#kernel.pending.hasLeft(tableHash, words[at + NEW_FLOW.binding + BINDING.member]!);
   }

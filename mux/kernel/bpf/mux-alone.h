@@ -23,10 +23,10 @@ struct holder {
 static __always_inline struct holder holder_of(const struct flow *flow, bool has_entry, __u64 state) {
   struct pending_flow pending = {};
   bool is_pending = find_pending(flow, &pending);
-  bool is_confirmed = is_pending && pending.member & IS_CONFIRMED;
+  bool is_confirmed = is_pending && pending.member & IS_CONFIRMED; // outdated once the flow is offloaded
   if (!has_entry)
     return (struct holder){binding_of(&pending), is_pending, is_confirmed, false, pending.member & IS_RETURNED};
-  bool has_opened = state & HAS_OPENED || is_confirmed;
+  bool has_opened = state & HAS_OPENED || (is_confirmed && !(state & HANDED_OVER));
   return (struct holder){binding_in(state), true, has_opened && !(state & CLOSED), state & HAS_SUCCESSOR};
 }
 
@@ -51,6 +51,6 @@ __noinline int choose_alone(const struct flow *flow, struct flow_entry *entry, s
   *decision = keep(flow, holder, *decision);
   bool stays = holder.exists && holder.binding.member == decision->binding.member;
   decision->role = entry ? REOPENS : holder.was_returned && stays ? RETURNS : BEGINS; // RETURNS keeps IS_RETURNED
-  if (entry && !move_entry(entry, before, decision->binding)) *decision = for_pipeline();
+  if (entry && !move_entry(entry, before, decision->binding, stays && holder.may_be_open)) *decision = for_pipeline();
   return 0;
 }

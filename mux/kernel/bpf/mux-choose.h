@@ -202,12 +202,13 @@ static __always_inline struct decision choose(struct flow *flow, struct vip *vip
     return or_refuse(flow, without_flow(find_dip(target_of(flow)), STATELESS), is_alone);
   }
 
-  // Hot path: the flow is offloaded, and its entry names the member.
+  // Hot path: the flow is offloaded, and its entry names the member. For HAS_OPENED see H7 in `handshakes.ts`.
   struct flow_entry *entry = find_entry(flow);
   __u64 state = entry ? state_of(entry) : 0;
   bool is_handed_over = state & HANDED_OVER && !begins_handshake(flow);
   if (usually(is_handed_over)) {
     if (rarely(entry->seen != shared.now)) entry->seen = shared.now;
+    if (rarely(!(state & HAS_OPENED)) && !is_last(flow)) __sync_fetch_and_or(&entry->member, HAS_OPENED);
     flow->hash = entry->protocol_and_hash; // the tunnel needs only the low bits
     if (usually(!(state & HAS_SUCCESSOR)) && usually(!is_last(flow)) && usually(flow->kind) &&
         is_settled(flow, state & MEMBER_BITS)) {

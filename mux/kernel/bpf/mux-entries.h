@@ -116,9 +116,8 @@ static __always_inline struct binding binding_in(__u64 state) {
   return (struct binding){state & MEMBER_BITS, state >> 32};
 }
 
-// Binds an entry to `to`, and clears CLOSED and HAS_SUCCESSOR. Returns false if its state is no longer `before`.
-static __always_inline bool move_entry(struct flow_entry *entry, __u64 before, struct binding to) {
-  __u32 kept = before & (CLASS_BITS << CLASS_SHIFT | HANDED_OVER | HAS_OPENED);
-  return __sync_val_compare_and_swap((__u64 *)&entry->member, before, joined(to.generation, kept | to.member)) ==
-         before;
+// Binds an entry to `to`, with HAS_OPENED as given and no CLOSED or HAS_SUCCESSOR. False: it is no longer `before`.
+static __always_inline bool move_entry(struct flow_entry *entry, __u64 before, struct binding to, bool has_opened) {
+  __u32 word = (before & (CLASS_BITS << CLASS_SHIFT | HANDED_OVER)) | (has_opened ? HAS_OPENED : 0) | to.member;
+  return __sync_val_compare_and_swap((__u64 *)&entry->member, before, joined(to.generation, word)) == before;
 }

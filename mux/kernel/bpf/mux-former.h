@@ -41,7 +41,7 @@ static __always_inline bool yield_to(const struct cached_syn *rival, const struc
   if (rival->stage != HALF_OPEN || flow->sequence != rival->sequence + 1 || begins_handshake(flow)) return false;
   __u64 before = state_of(entry);
   struct binding to = {rival->member, rival->generation};
-  return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to);
+  return may_move(flow, before) && dip_of(to, IPPROTO_TCP) >= 0 && move_entry(entry, before, to, true);
 }
 
 // Reads `former` from an entry. `dip` is UNSURE if the entry is stale, or a newer handshake is at another member.

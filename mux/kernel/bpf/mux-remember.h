@@ -52,14 +52,14 @@ static __always_inline bool confirm(const struct flow *flow, struct binding bind
   return is_own && !(pending.member & IS_CONFIRMED);
 }
 
-// Clears the closed flag when a SYN goes to a closed flow's member. The pipeline clears and sets CLOSED too, but it may
-// be late, and a report may be lost. Returns true if the flow was closed.
+// Clears CLOSED and HAS_OPENED when a SYN goes to a closed flow's member (H7 in `handshakes.ts`). The pipeline clears
+// and sets CLOSED too, but it may be late, and a report may be lost. Returns true if the flow was closed.
 __noinline int mark_reopened(const struct flow *flow, struct flow_entry *entry, __u32 member, __u32 generation) {
   if (!flow) return false;
   struct binding binding = {member, generation};
   bool has_closed_entry = entry && entry->member & CLOSED;
-  if (entry && (entry->member & (CLOSED | HANDED_OVER | MEMBER_BITS)) == (CLOSED | HANDED_OVER | binding.member))
-    __sync_fetch_and_and(&entry->member, ~CLOSED);
+  if (has_closed_entry && entry->member & HANDED_OVER && (member == PINNED || (entry->member & MEMBER_BITS) == member))
+    __sync_fetch_and_and(&entry->member, ~(CLOSED | HAS_OPENED));
   struct pending_flow pending = {};
   bool is_closed = find_pending(flow, &pending) && pending.member & IS_CLOSED;
   // IS_RETURNED stays valid even after the pending flow has expired, until a SYN goes to another member.

@@ -101,7 +101,8 @@ __noinline int choose_next(const struct flow *flow, const struct return_tunnel *
   if (!load || !of_refuser || backend.dip < 0) return false;
   bool moves = entry && ((before & MEMBER_BITS) == refuser || (before & MEMBER_BITS) == member); // (B2)
   struct binding binding = {member, backend.generation};
-  if (moves && !move_entry(entry, before, binding)) return false;
+  bool stays_open = ((__u32)before & (MEMBER_BITS | CLOSED | HAS_OPENED)) == (member | HAS_OPENED);
+  if (moves && !move_entry(entry, before, binding, stays_open)) return false;
   *decision = (struct decision){backend.dip, RETURNS, load->tag, binding}; // (B3)
   if (member == refuser) return true;
   decision->tag |= MAY_RETURN;
