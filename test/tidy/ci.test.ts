@@ -95,6 +95,13 @@ describe.runIf(process.platform === "linux")(".ci/run", () => {
     expect(signs(events.slice(first))).toMatch(/^(\+-)+$/);
   });
 
+  it("--all runs nothing at all beside its labs", () => {
+    const isBusy = `[ "$(grep -c '^+' idle-calls)" = "$(grep -c '^-' idle-calls)" ] || exit 1`;
+    const cases = `"npm run sim"*) sleep 0.5 ;; "npm run lab"*) sleep 0.2; ${isBusy} ;;`;
+    for (const step of ["kernel simulation, seed", "simulation 8"])
+      expect(checkout("simulation 8\n")(["--all", "--only", step, "--only", "lab"], cases).last).toMatch(/ 0 failed/);
+  });
+
   it("counts and names each failure, goes on, tries nothing twice, and lists no seed", () => {
     const { status, stdout, last, calls, seeds } = checkout()(
       [],
