@@ -67,6 +67,21 @@ async function start(network: Network): Promise<string> {
   return file;
 }
 
+/**
+ * Gives the client an address for each download, and returns them in the order of the downloads. Connections to one
+ * address share a path MTU. If one of them learns a lower MTU, Linux may send only the last part of another's GSO
+ * packet, count nothing as sent, and refuse the client's ACKs for good.
+ */
+async function addSources({ site }: Network, vips: readonly string[]): Promise<readonly string[]> {
+  const sources = Array.from({ length: DOWNLOADS }, (_, at) =>
+    vips[at % vips.length]?.includes(":") ? `2001:db8:51::${100 + at}` : `198.51.100.${100 + at}`,
+  );
+  // Other connections do not choose an IPv6 address that is no longer preferred.
+  const options = (source: string): string => (source.includes(":") ? "/64 nodad preferred_lft 0" : "/24");
+  await site.on("client", sources.map((source) => `ip addr add ${source}${options(source)} dev out`).join("\n"));
+  return sources;
+}
+
 const reachableVips = (network: Network): readonly string[] =>
   services(network).flatMap(({ host, vip }) => (network.hasPathTo(host) ? both(vip) : []));
 
@@ -180,7 +195,8 @@ export const randomChanges = (plan: Plan): Check => ({
       const connections = new NewConnections(client, "/200M");
       await connections.untilWorking(addresses, PATIENCE_SECONDS);
       await useSmallWindows(client);
-      const downloads = new Downloads({ client, addresses, path: "/200M", file, count: DOWNLOADS });
+      const sources = await addSources(network, addresses);
+      const downloads = new Downloads({ client, addresses, sources, path: "/200M", file, count: DOWNLOADS });
       const begun = await downloads.alive();
       expect(begun === DOWNLOADS, `${begun} of ${DOWNLOADS} downloads began`);
       const steps = await walk(network, plan, { connections, downloads });

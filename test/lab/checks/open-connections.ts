@@ -74,17 +74,18 @@ export class Downloads {
     /** Default: "client". */
     readonly client?: string;
     readonly addresses: readonly string[];
+    /** Addresses of the client, used in turn like `addresses`. Default: Linux chooses. */
+    readonly sources?: readonly string[];
     readonly path: string;
     readonly file: string;
     readonly count: number;
     /** True: they go on after the check that began them. */
     readonly stays?: boolean;
   }) {
-    const { client = "client", addresses, path, file, count, stays = false } = options;
+    const { client = "client", addresses, sources = [], path, file, count, stays = false } = options;
     this.count = count;
-    this.#program = new Program(client, `${labProgram("downloads")} ${addresses.join()} 80 ${path} ${count} ${file}`, {
-      stays,
-    });
+    const words = `${addresses.join()} 80 ${path} ${count} ${file} ${sources.join()}`;
+    this.#program = new Program(client, `${labProgram("downloads")} ${words}`, { stays });
   }
 
   progress = (): Promise<Progress> => this.#program.ask() as Promise<Progress>;

@@ -1,8 +1,8 @@
 /**
- * `downloads ADDRESSES PORT PATH COUNT FILE` keeps slow downloads of PATH open, and compares the received data with
- * FILE. They go to the addresses, which commas separate, in turn. For each line on stdin it prints one line of JSON,
- * `{ open, moved, paused }`: how many are open, how many of them got new data since the last line, and the address of
- * each one to which no data is coming.
+ * `downloads ADDRESSES PORT PATH COUNT FILE [SOURCES]` keeps slow downloads of PATH open, and compares the received
+ * data with FILE. They use the addresses and sources, which commas separate, in turn. For each line on stdin it prints
+ * one line of JSON, `{ open, moved, paused }`: how many are open, how many of them got new data since the last line,
+ * and the address of each one to which no data is coming.
  */
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
@@ -14,7 +14,7 @@ const INTERVAL_MS = 250;
 /** Number of intervals in a row without data after which a download counts as paused. */
 const PAUSED_INTERVALS = 2;
 
-const [addresses = "", port = "", path = "", count = "", file = ""] = process.argv.slice(2);
+const [addresses = "", port = "", path = "", count = "", file = "", sourceList] = process.argv.slice(2);
 const expected = readFileSync(file);
 
 class Download {
@@ -27,9 +27,9 @@ class Download {
   #isInBody = false;
   readonly #socket: Socket;
 
-  constructor(host: string) {
+  constructor(host: string, localAddress: string | undefined) {
     this.host = host;
-    this.#socket = connect({ host, port: Number(port) });
+    this.#socket = connect({ host, port: Number(port), localAddress });
     const end = (): void => {
       this.isOpen = false;
     };
@@ -51,7 +51,11 @@ class Download {
 }
 
 const hosts = addresses.split(",");
-const downloads = Array.from({ length: Number(count) }, (_, at) => new Download(hosts[at % hosts.length] ?? ""));
+const sources = sourceList?.split(",");
+const downloads = Array.from(
+  { length: Number(count) },
+  (_, at) => new Download(hosts[at % hosts.length] ?? "", sources?.[at % sources.length]),
+);
 setInterval(() => {
   for (const download of downloads) download.read();
 }, INTERVAL_MS);
