@@ -215,6 +215,14 @@ export function messageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   return rareMessageFromWire(frame, from);
 }
 
+function candidateOf(m: Readonly<Record<"term" | "lastIndex" | "lastTerm", number>>) {
+  return { term: term(m.term), lastIndex: logIndex(m.lastIndex), lastTerm: term(m.lastTerm) };
+}
+
+function voteOf(m: { readonly term: number; readonly granted: boolean; readonly isDoubtful: boolean }) {
+  return { term: term(m.term), granted: m.granted, ...(m.isDoubtful ? { isDoubtful: true as const } : {}) };
+}
+
 function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   if (frame.appendRejection) {
     const m = frame.appendRejection;
@@ -228,47 +236,11 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
       counts: !m.doesNotCount,
     };
   }
-  if (frame.preVoteRequest) {
-    const m = frame.preVoteRequest;
-    return {
-      kind: "pre-vote-request",
-      from,
-      term: term(m.term),
-      lastIndex: logIndex(m.lastIndex),
-      lastTerm: term(m.lastTerm),
-    };
-  }
-  if (frame.preVoteResponse) {
-    const m = frame.preVoteResponse;
-    return {
-      kind: "pre-vote-response",
-      from,
-      term: term(m.term),
-      granted: m.granted,
-      ...(m.isDoubtful ? { isDoubtful: true as const } : {}),
-    };
-  }
-  if (frame.voteRequest) {
-    const m = frame.voteRequest;
-    return {
-      kind: "vote-request",
-      from,
-      term: term(m.term),
-      lastIndex: logIndex(m.lastIndex),
-      lastTerm: term(m.lastTerm),
-      force: m.force,
-    };
-  }
-  if (frame.voteResponse) {
-    const m = frame.voteResponse;
-    return {
-      kind: "vote-response",
-      from,
-      term: term(m.term),
-      granted: m.granted,
-      ...(m.isDoubtful ? { isDoubtful: true as const } : {}),
-    };
-  }
+  if (frame.preVoteRequest) return { kind: "pre-vote-request", from, ...candidateOf(frame.preVoteRequest) };
+  if (frame.preVoteResponse) return { kind: "pre-vote-response", from, ...voteOf(frame.preVoteResponse) };
+  if (frame.voteRequest)
+    return { kind: "vote-request", from, ...candidateOf(frame.voteRequest), force: frame.voteRequest.force };
+  if (frame.voteResponse) return { kind: "vote-response", from, ...voteOf(frame.voteResponse) };
   if (frame.readRequest)
     return { kind: "read-request", from, term: term(frame.readRequest.term), id: readId(frame.readRequest) };
   if (frame.readResponse) {
@@ -304,14 +276,8 @@ function rareMessageFromWire(frame: WireFrame, from: NodeId): PeerMessage {
   }
   if (frame.snapshotChunkAck) {
     const m = frame.snapshotChunkAck;
-    return {
-      kind: "snapshot-chunk-ack",
-      from,
-      term: term(m.term),
-      digest: digestFromWire(m.digest),
-      next: m.next,
-      rewind: m.rewind,
-    };
+    const digest = digestFromWire(m.digest);
+    return { kind: "snapshot-chunk-ack", from, term: term(m.term), digest, next: m.next, rewind: m.rewind };
   }
   const step = FITNESS_STEPS.find((known) => known === frame.fitness?.step);
   if (frame.fitness && step !== undefined) {
