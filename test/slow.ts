@@ -142,6 +142,7 @@ export const SLOW: readonly string[] = [
   "site/hosts-without-managers",
   "site/identities",
   "site/idle",
+  "site/interrupted-handshakes",
   "site/ipv6",
   "site/large-pool",
   "site/late-agents",

@@ -26,7 +26,7 @@
  * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with
  * the key of the DIP's host, and compares the tenants of DIP and VIP.
  * (T2) A report of pinned flows adds missing entries, and corrects those that name another DIP of the same locator. It
- * redirects no flow that a MUX has forwarded, so an old message cannot harm a newer flow.
+ * redirects no forwarded flow, except a closed one to its newer handshake. So an old message cannot harm a newer flow.
  * (T3) An orphaned flow's entry is removed only if it points to this DIP's locator. A UDP flow also keeps its entry
  * while its member accepts new flows of the rule, and a TCP connection while a newer one on its ports is pending.
  */

@@ -18,15 +18,16 @@
  * (H5) A handshake that the pipeline forwards also becomes a pending flow in the kernel. A flood evicts its untrusted
  *      entry within a round trip, and second chance does not find a member that has left the pool.
  * (H6) A late SYN of a closed connection does not replace its successor.
- * (H7) A SYN that reuses a closed flow's entry clears `HAS_OPENED`, and the client's next segment sets it. In between,
- *      the entry is no open connection, so a copy of the SYN may go to another member, and becomes a successor.
+ * (H7) A SYN with a new ISN, or after a close, clears `HAS_OPENED`. The client's next segment or a host's report sets
+ *      it. In between, a copy of the SYN may go to another member, and becomes a successor. If the client chooses
+ *      another member than the MUX, second chance finds it (C7 and C9 in `agent/dataplane/second-chance.ts`).
  */
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import type { PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP } from "../../lib/packet/ipv4.js";
 import { TCP_FIN, TCP_RST } from "../../lib/packet/tcp.js";
 import { CLASS_SHIFT } from "./flow-record.js";
-import { CLOSED, type FlowTable, HAS_OPENED, HAS_SUCCESSOR } from "./flow-table.js";
+import { CLOSED, type FlowTable, HANDED_OVER, HAS_OPENED, HAS_SUCCESSOR } from "./flow-table.js";
 import type { KernelTables } from "./offload/kernel-tables.js";
 import type { MemberTable } from "./members.js";
 
@@ -66,8 +67,8 @@ export class Handshakes {
 
   /**
    * Records that a SYN with the five-tuple of `entry` went to `member`. `header` has the client's address. Returns the
-   * entry if it now leads to this member, else `NOT_FOUND`. `isReport`: the eBPF program has forwarded the SYN, and
-   * perhaps later segments, so `HAS_OPENED` must stay as the program has left it.
+   * entry if it now leads to this member, else `NOT_FOUND`. `isReport`: the eBPF program has forwarded the SYN at
+   * the time `now`, and perhaps later segments. It clears `HAS_OPENED` of closed, offloaded flows itself.
    */
   begin(entry: number, header: PacketHeader, member: number, sequence: number, now: number, isReport = false): number {
     const flows = this.#flows;
@@ -76,13 +77,15 @@ export class Handshakes {
     flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
       // A SYN neither makes the flow trusted nor extends its lifetime.
-      if (!isReport && flows.has(entry, CLOSED)) flows.unmark(entry, HAS_OPENED); // (H7)
+      const isn = flows.isn(entry);
+      const isNew = (isn !== 0 && isn !== sequence) || (!isReport && flows.has(entry, CLOSED));
+      const isLastPacket = !isReport || (flows.has(entry, HANDED_OVER) && ((now - flows.seenByKernel(entry)) | 0) > 0);
+      if (isNew && isLastPacket) flows.unmark(entry, HAS_OPENED); // (H7)
       flows.setIsn(entry, sequence);
       return entry;
     }
     if (isValid && flows.isTrusted(entry)) {
       if (this.#isCopy(entry, sequence) && flows.has(entry, HAS_OPENED)) return NOT_FOUND; // (H1)
-      if (this.#isCopy(entry, sequence)) flows.mark(entry, CLOSED); // the first copy had cleared the mark (H7)
       const successor = flows.insertSuccessor(entry, header, member, generation, now);
       if (successor !== NOT_FOUND) flows.setIsn(successor, sequence);
       // Without room for a successor, the SYN replaces the old connection only if the client has closed it.
@@ -127,15 +130,27 @@ export class Handshakes {
   follow(entry: number, header: PacketHeader, sequence: number, now: number): void {
     const flows = this.#flows;
     const successor = flows.successorOf(entry, header);
-    if (successor !== NOT_FOUND && this.#follows(entry, flows.isn(successor), sequence)) {
-      const member = flows.member(successor);
-      const generation = flows.generation(successor);
-      const isn = flows.isn(successor);
-      flows.remove(successor); // first, so that its room is free
-      flows.restart(entry, member, generation, now);
-      flows.setIsn(entry, isn);
-    }
+    if (successor !== NOT_FOUND && this.#follows(entry, flows.isn(successor), sequence))
+      this.#takeOver(entry, successor, now);
     if ((header.tcpFlags & (TCP_FIN | TCP_RST)) !== 0) flows.mark(entry, CLOSED);
+  }
+
+  /** Gives a closed flow's entry to its successor, if that is at `member`, whose host reports that it has answered. */
+  answered(entry: number, header: PacketHeader, member: number, now: number): void {
+    const flows = this.#flows;
+    const successor = flows.has(entry, CLOSED) ? flows.successorOf(entry, header) : NOT_FOUND;
+    if (successor === NOT_FOUND || flows.isn(successor) === flows.isn(entry)) return; // none, or a late copy's
+    if (flows.member(successor) === member) this.#takeOver(entry, successor, now);
+  }
+
+  #takeOver(entry: number, successor: number, now: number): void {
+    const flows = this.#flows;
+    const member = flows.member(successor);
+    const generation = flows.generation(successor);
+    const isn = flows.isn(successor);
+    flows.remove(successor); // first, so that its room is free
+    flows.restart(entry, member, generation, now);
+    flows.setIsn(entry, isn);
   }
 
   /**

@@ -14,9 +14,10 @@ import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../lib/packet/parse.js";
+import { TCP_RST } from "../../lib/packet/tcp.js";
 import type { Fastpath } from "./fastpath.js";
 import { PINNED } from "./flow-record.js";
-import { CLOSED, type FlowTable, UNTRUSTED } from "./flow-table.js";
+import { CLOSED, type FlowTable, HAS_OPENED, UNTRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import { KERNEL_LAYOUT, NEW_FLOW_BEGUN, NEW_FLOW_CONFIRMED } from "./offload/kernel-memory.js";
 import type { KernelTables } from "./offload/kernel-tables.js";
@@ -61,6 +62,7 @@ export class NewFlows {
     // The pipeline may have chosen another member at the same time. Its entry wins, also in the eBPF program.
     if (entry === NOT_FOUND || flows.member(entry) !== this.#memberOf(words, at)) return;
     flows.confirm(entry, now);
+    if ((this.#header.tcpFlags & TCP_RST) !== 0) flows.unmark(entry, HAS_OPENED); // a reset completes no handshake
     if (this.#mayLackEnds && this.#kernel.pending.isClosed(flows.index.tableHashAt(entry))) flows.mark(entry, CLOSED);
     this.#fastpath.exempt(entry); // the program does not handle connections that FastPath may redirect
     flows.handOver(entry, now);

@@ -182,6 +182,7 @@ export class PinnedFlows {
       if (!members.hasLeft(ofPool) || storedMember === ofPool) return true;
       ofPool = NOT_FOUND; // the DIP left this pool long ago: the connection is of the rule's former pool
     }
+    if (known !== NOT_FOUND) this.#handshakes.answered(known, this.#flow, ofPool, now);
     const entry =
       known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== storedMember && this.#isHearsay(known))
         ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? members.pin(dipId, dipSlot) : ofPool, 0, now)

@@ -30,6 +30,7 @@ describe.skipIf(!isRoot).each(CASES)(`a reused port of $what, through $path (${n
   const { port, dispatch, path } = chosen;
   let bench: KernelBench;
   let run: ProgramRun;
+  let clientPort: number;
 
   /** Makes this DIP the only one that accepts new connections. */
   function leadTo(dipId: number): void {
@@ -39,7 +40,7 @@ describe.skipIf(!isRoot).each(CASES)(`a reused port of $what, through $path (${n
 
   /** Returns the DIP that gets the segment. */
   function send(flags: string, sequence: number): number | undefined {
-    const sent = tcp("198.51.100.7:40000", `${VIP}:${port}`, flags, { sequence });
+    const sent = tcp(`198.51.100.7:${clientPort}`, `${VIP}:${port}`, flags, { sequence });
     const { packet } = path === "the pipeline" ? { packet: sent } : run.tc(sent);
     return (packet.length > sent.length ? packet : bench.send(sent)[0])?.[DIP_AT];
   }
@@ -52,6 +53,7 @@ describe.skipIf(!isRoot).each(CASES)(`a reused port of $what, through $path (${n
   }
 
   beforeEach(() => {
+    clientPort = 40_000;
     bench = new KernelBench();
     const { program } = bench;
     const resized = program.resized({ ...program.sizes, synCache: program.largest.synCache });
@@ -81,6 +83,23 @@ describe.skipIf(!isRoot).each(CASES)(`a reused port of $what, through $path (${n
 
   it("does so after the client has reset an ACK of the former connection", () => {
     expect([send("R", FORMER_ISN + 2), send("S", ISN)]).toEqual([1, 1]);
+    expectHandshakeAt(2);
+  });
+
+  it("does so after the client has reset an ACK of a connection that this MUX has never seen", () => {
+    clientPort++;
+    expect(send("S", ISN)).toBe(1);
+    elapse();
+    expect([send("R", FORMER_ISN + 2), send("S", ISN)]).toEqual([1, 1]);
+    expectHandshakeAt(2);
+  });
+
+  it("does so after a connection that the client has not closed", () => {
+    clientPort++;
+    expect([send("S", FORMER_ISN), send("A", FORMER_ISN + 1)]).toEqual([1, 1]);
+    elapse();
+    bench.elapse(1_000);
+    expect(send("S", ISN)).toBe(1);
     expectHandshakeAt(2);
   });
 

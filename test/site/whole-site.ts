@@ -278,8 +278,13 @@ export class WholeSite extends VirtualSite {
 
   /** Sends a packet to the router from outside. */
   async inject(packet: Uint8Array): Promise<void> {
-    this.#outside ??= await this.world.run(this.world.env("outside").datagrams.bind("outside:8000"));
-    this.#outside.send(new PacketFramer().frame(packet), this.plan.router);
+    (await this.injector())(packet);
+  }
+
+  /** Returns `inject` as a synchronous function, for callbacks. */
+  async injector(): Promise<(packet: Uint8Array) => void> {
+    const socket = (this.#outside ??= await this.world.run(this.world.env("outside").datagrams.bind("outside:8000")));
+    return (packet) => socket.send(new PacketFramer().frame(packet), this.plan.router);
   }
 
   /** The nth backend of a host, both counted from 1. */

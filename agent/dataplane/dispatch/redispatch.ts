@@ -142,7 +142,7 @@ export class Redispatch {
     const { nat } = this.#parts;
     if (!nat.isClosed(entry)) return false;
     if (isReturned(nat, entry)) return true;
-    if ((inner.tcpFlags & TCP_ACK) === 0 || !hasSeenBackend(nat, entry)) return false;
+    if ((inner.tcpFlags & TCP_ACK) === 0 || !(hasSeenBackend(nat, entry) || nat.history.hasSynAck(entry))) return false;
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
     const wasAborted = isAborted(nat, entry); // by the end of a drain, perhaps without a known ACK
     if (distance >= -NEAR_BYTES && distance <= (wasAborted ? IN_FLIGHT_BYTES : NEAR_BYTES)) return false;

@@ -254,6 +254,14 @@ export function trackLostEnds(nat: NatState, entry: number, lost: number, nowMs:
   return true;
 }
 
+/** True if the backend answers a SYN with an ACK of an older connection, as in TIME-WAIT (RFC 9293 §3.5.1). */
+const isOldAckOfSyn = (nat: NatState, { entry, inner, isFromBackend }: HostPacket): boolean =>
+  isFromBackend &&
+  (nat.tcpFlags[entry]! & (SEEN_INSIDE | SEEN_OUTSIDE)) === SEEN_OUTSIDE &&
+  !hasAckOfRemote(nat, entry) &&
+  (inner.tcpFlags & TCP_SYN) === 0 &&
+  !hasDataOrFin(inner);
+
 /** Updates the packet's NAT entry from its TCP segment. */
 export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void {
   const { entry, inner, isFromBackend } = packet;
@@ -262,6 +270,11 @@ export function trackTcp(nat: NatState, packet: HostPacket, nowMs: number): void
   let flags = nat.tcpFlags[entry]!; // the entry is in use, also below
   if ((segment & TCP_RST) !== 0) {
     trackReset(nat, packet, nowMs);
+    return;
+  }
+  if (isOldAckOfSyn(nat, packet)) {
+    // The entry stays half-open. The ACK counts as a SYN-ACK, so that second chance withholds a later reset (C7).
+    nat.history.sentSynAck(entry, view.getInt32(inner.transportOffset + TCP_SEQUENCE));
     return;
   }
   if (flags === 0 && (segment & TCP_SYN) === 0) nat.history.opened(entry, nowMs, false); // seen only in mid-stream

@@ -1,0 +1,197 @@
+/**
+ * A handshake is interrupted, and its backend leaves the pool or dies before the client repeats the SYN. MUX and host
+ * may have state of an earlier connection from the client's port, and the backend may have it in TIME-WAIT.
+ */
+import { afterEach, describe, expect, it } from "vitest";
+import type { IpAddress, Port } from "../../lib/core/brands.js";
+import type { TcpApplication } from "../../sandbox/endpoints/endpoint.js";
+import * as tcp from "../../sandbox/endpoints/mini-tcp.js";
+import { readPacket, type Tuple, writeTcp } from "../../sandbox/endpoints/packets.js";
+import type { RouterPort } from "../../sandbox/router-model.js";
+import { address, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
+
+const [VIP, OTHER_VIP] = [address("203.0.113.10"), address("203.0.113.11")];
+const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
+const ECHO_PORT = 7 as Port;
+const CLIENTS_EACH = 18;
+/** Linux repeats a SYN after a second. */
+const SETTINGS = { ...tcp.TCP_SETTINGS, rtoMinMs: 1_000 };
+/** Linux answers segments outside its window at most once in this time, which prevents loops of ACKs. */
+const CHALLENGE_MS = 500;
+
+let site: WholeSite;
+let inject: (packet: Uint8Array) => void;
+afterEach(() => site.stop());
+
+const echo: TcpApplication = {
+  received(connection, payload) {
+    const text = Buffer.from(payload).toString();
+    if (text === "close") connection.close();
+    else if (text === "reset") connection.abort();
+    else connection.send(payload);
+  },
+  peerClosed: (connection) => connection.close(),
+  ended: () => undefined,
+};
+
+/** A client that opens all its connections from one port. */
+class Client {
+  /** The answers on the present connection, and the reason if it is broken. */
+  heard = "";
+  readonly #port: Port;
+  #tuple!: Tuple;
+  #connection!: tcp.TcpConnection;
+  #challengeDueMs = 0;
+
+  constructor(port: number) {
+    this.#port = port as Port;
+  }
+
+  connect(destination: IpAddress): void {
+    const source = site.clients[0]!.address;
+    this.#tuple = { source, sourcePort: this.#port, destination, destinationPort: 80 as Port };
+    this.#connection = tcp.connect(site.world.env("outside").random, site.nowMs, SETTINGS);
+    this.heard = "";
+    this.#follow([]);
+  }
+
+  send(text: string): void {
+    tcp.send(this.#connection, Buffer.from(text));
+    this.#follow([]);
+  }
+
+  close(): void {
+    tcp.close(this.#connection);
+    this.#follow([]);
+  }
+
+  receive(segment: tcp.TcpSegment): void {
+    const { state, rcvNxt } = this.#connection;
+    if (state !== "syn-sent" && Math.abs(tcp.distance(segment.seq, rcvNxt)) > tcp.WINDOW_BYTES) {
+      if (site.nowMs < this.#challengeDueMs) return;
+      this.#challengeDueMs = site.nowMs + CHALLENGE_MS;
+    }
+    const events: tcp.TcpEvent[] = [];
+    const refusal = tcp.refusalOf(this.#connection, segment);
+    if (refusal === null) tcp.receive(this.#connection, segment, site.nowMs, events);
+    else this.#put(refusal);
+    this.#follow(events);
+  }
+
+  tick(nowMs: number): void {
+    const events: tcp.TcpEvent[] = [];
+    tcp.tick(this.#connection, nowMs, events);
+    this.#follow(events);
+  }
+
+  #follow(events: readonly tcp.TcpEvent[]): void {
+    for (const event of events) {
+      if (event.kind === "received") this.heard += Buffer.from(event.payload).toString();
+      if (event.kind === "broken") this.heard += event.reason;
+      if (event.kind === "peer-closed") tcp.close(this.#connection);
+    }
+    tcp.flush(this.#connection, site.nowMs, (segment) => this.#put(segment));
+  }
+
+  #put(segment: tcp.TcpSegment): void {
+    inject(writeTcp(this.#tuple, segment));
+  }
+}
+
+/** Earlier connections from a client's port, by how they end. `OTHER_VIP` leads to the backend that will leave. */
+const FORMER: readonly { what: string; vip: IpAddress | null; end?: (client: Client) => void }[] = [
+  { what: "none", vip: null },
+  { what: "closed by the client", vip: VIP, end: (client) => client.close() },
+  { what: "closed by the backend", vip: VIP, end: (client) => client.send("close") },
+  { what: "reset by the backend", vip: VIP, end: (client) => client.send("reset") },
+  { what: "closed by the backend, through another VIP", vip: OTHER_VIP, end: (client) => client.send("close") },
+];
+
+/** Where packets are lost at first, and after the SYN has passed. Answers that are `late` arrive after its copy. */
+type Loss = "none" | "before the MUX" | "behind the MUX" | "answers" | "late";
+const FAULTS: readonly { fault: string; first: Loss; then: Loss; dies?: true }[] = [
+  { fault: "nothing is lost", first: "none", then: "none" },
+  { fault: "the SYN is lost behind the MUX", first: "behind the MUX", then: "behind the MUX" },
+  { fault: "the answer to the SYN is lost", first: "answers", then: "answers" },
+  { fault: "the answer to the SYN is late", first: "late", then: "late" },
+  { fault: "the client's next segment is lost before the MUX", first: "late", then: "before the MUX" },
+  { fault: "the client's next segment is lost behind the MUX", first: "late", then: "behind the MUX" },
+  { fault: "the SYN is lost, and the host dies", first: "behind the MUX", then: "behind the MUX", dies: true },
+  { fault: "the answer is lost, and the host dies", first: "answers", then: "answers", dies: true },
+];
+
+const POOLS = [
+  ["a default pool", {}],
+  ["a pool without redispatch", { redispatch: false }],
+  ["a pool with least connections", { balance: "leastConnections" }],
+] as const;
+
+describe.each(POOLS)("in %s, a connection opens although its first backend is gone", (_, spec) => {
+  it.each(FAULTS)("if $fault", async ({ first, then, dies }) => {
+    const cases = FORMER.flatMap((former) => Array.from({ length: CLIENTS_EACH }, () => former));
+    const clients = cases.map((__, at) => new Client(1_024 + at));
+    const late: (() => void)[] = [];
+    let loss: Loss = "none";
+
+    const firewall = (packet: Uint8Array, { kind }: RouterPort): boolean => {
+      if (kind === "mux") return loss === "before the MUX" && readPacket(packet).kind === "tcp";
+      if (kind === "host") return loss === "behind the MUX" && Buffer.from(packet).includes(clientAddress);
+      const read = readPacket(packet.slice());
+      if (read.kind !== "tcp") return false;
+      const deliver = (): void => clients[read.tuple.destinationPort - 1_024]!.receive(read.segment);
+      if (loss === "late") late.push(deliver);
+      else if (loss !== "answers") deliver();
+      return true;
+    };
+    const deliverLate = (): void => late.splice(0).forEach((deliver) => deliver());
+    let clientAddress = Buffer.alloc(4);
+    const rules = (pool: string) => ({ rules: [ruleObject(`tcp/80 -> ${pool}:${ECHO_PORT}`)] });
+    site = await WholeSite.start(
+      {
+        name: expect.getState().currentTestName ?? "",
+        hosts: DIPS.map((dip) => [dip]),
+        muxes: 1,
+        managers: 1,
+        firewall,
+      },
+      poolObject("web", DIPS, spec),
+      poolObject("first", DIPS.slice(0, 1)),
+      vipObject("web", VIP, rules("web")),
+      vipObject("other", OTHER_VIP, rules("first")),
+    );
+    inject = await site.injector();
+    clientAddress = Buffer.from(site.clients[0]!.address.split(".").map(Number));
+    for (const host of [1, 2, 3]) site.backend(host).listen(ECHO_PORT, echo);
+    await site.advance(3_000);
+
+    for (const [at, { vip }] of cases.entries()) if (vip !== null) clients[at]!.connect(vip);
+    await site.advance(500);
+    for (const [at, { end }] of cases.entries()) end?.(clients[at]!);
+    await site.advance(500);
+
+    loss = first;
+    for (const client of clients) {
+      client.connect(VIP);
+      site.add(client);
+    }
+    await site.advance(20);
+    loss = then;
+    if (then !== "late") deliverLate();
+    await site.advance(400);
+    if (dies) site.killHost(1);
+    else await site.apply(poolObject("web", DIPS.slice(1), spec));
+    const isLate = loss === "late";
+    loss = isLate ? loss : "none";
+    await site.advance(700); // the clients repeat their SYNs
+    loss = "none";
+    deliverLate();
+
+    for (const text of ["one ", "two"]) {
+      await site.advance(3_000);
+      for (const client of clients) client.send(text);
+      await site.advance(20_000);
+    }
+    const failed = cases.map(({ what }, at) => `${what}: "${clients[at]!.heard}"`);
+    expect([...new Set(failed.filter((text) => !text.endsWith('"one two"')))]).toEqual([]);
+  });
+});
