@@ -217,15 +217,16 @@ export class FromBackend {
   }
 
   /**
-   * Handles a segment of an unknown connection. The backend gets a reset, with two exceptions. After a restart, if
-   * several endpoints lead to its port, the client's next segment shows which of them the connection uses. And no
-   * reset is sent while the SNAT sessions of the previous process have no entries.
+   * Handles a segment of an unknown connection. The backend gets a reset, with two exceptions. If several endpoints
+   * lead to its port, and a restart or a copy of the SYN (L5 in `dip-choice.ts`) has removed the entry, the client's
+   * next segment restores it. And no reset is sent while the SNAT sessions of the previous process have no entries.
    */
   #unknownSegment(packet: HostPacket, nowMs: number, out: PacketBatch): Verdict {
     const { inner, dipId } = packet;
     const isOfEndpoint = this.#parts.tables.endpoints.leadsTo(dipId, PROTOCOL_TCP, inner.sourcePort);
-    const { life } = this.#stages;
-    const mayBeOpen = life.unknown.hasInbound(PROTOCOL_TCP, nowMs) || life.unknown.hasQuietConnections(nowMs);
+    const { unknown } = this.#stages.life;
+    const mayBeOpen =
+      unknown.hasInbound(PROTOCOL_TCP, nowMs) || unknown.hasQuietConnections(nowMs) || unknown.hasDisplaced(nowMs);
     if (isOfEndpoint ? !mayBeOpen : !this.#parts.kernelSnat.hasFormer) answerUnreachable(packet, dipId, out);
     return DROP.no_flow;
   }

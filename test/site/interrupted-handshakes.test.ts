@@ -120,14 +120,21 @@ const FAULTS: readonly { fault: string; first: Loss; then: Loss; dies?: true }[]
   { fault: "the answer is lost, and the host dies", first: "answers", then: "answers", dies: true },
 ];
 
-const POOLS = [
-  ["a default pool", {}],
-  ["a pool without redispatch", { redispatch: false }],
-  ["a pool with least connections", { balance: "leastConnections" }],
-] as const;
+const APART = DIPS.map((dip) => [dip]);
+const SHARING = [DIPS.slice(0, 2).map((dip) => ({ dip, locator: "10.0.9.1" })), DIPS.slice(2)];
+const WITHOUT_FIRST = DIPS.slice(1).map((dip) => ({ dip }));
+const FIRST_DRAINED = DIPS.map((dip, at) => ({ dip, weight: at === 0 ? 0 : 1 }));
 
-describe.each(POOLS)("in %s, a connection opens although its first backend is gone", (_, spec) => {
-  it.each(FAULTS)("if $fault", async ({ first, then, dies }) => {
+const POOLS = [
+  { pool: "a default pool", spec: {}, hosts: APART, members: WITHOUT_FIRST },
+  { pool: "a pool without redispatch", spec: { redispatch: false }, hosts: APART, members: WITHOUT_FIRST },
+  { pool: "least connections", spec: { balance: "leastConnections" }, hosts: APART, members: WITHOUT_FIRST },
+  { pool: "a shared locator", spec: {}, hosts: SHARING, members: FIRST_DRAINED },
+];
+
+describe.each(POOLS)("with $pool, a connection opens although its first backend is gone", (chosen) => {
+  const { spec, hosts, members } = chosen;
+  it.each(FAULTS.map((each) => [each.fault, each] as const))("if %s", async (_, { first, then, dies }) => {
     const cases = FORMER.flatMap((former) => Array.from({ length: CLIENTS_EACH }, () => former));
     const clients = cases.map((__, at) => new Client(1_024 + at));
     const late: (() => void)[] = [];
@@ -149,7 +156,7 @@ describe.each(POOLS)("in %s, a connection opens although its first backend is go
     site = await WholeSite.start(
       {
         name: expect.getState().currentTestName ?? "",
-        hosts: DIPS.map((dip) => [dip]),
+        hosts,
         muxes: 1,
         managers: 1,
         firewall,
@@ -161,7 +168,8 @@ describe.each(POOLS)("in %s, a connection opens although its first backend is go
     );
     inject = await site.injector();
     clientAddress = Buffer.from(site.clients[0]!.address.split(".").map(Number));
-    for (const host of [1, 2, 3]) site.backend(host).listen(ECHO_PORT, echo);
+    for (const [host, backends] of hosts.entries())
+      for (const n of backends.keys()) site.backend(host + 1, n + 1).listen(ECHO_PORT, echo);
     await site.advance(3_000);
 
     for (const [at, { vip }] of cases.entries()) if (vip !== null) clients[at]!.connect(vip);
@@ -179,7 +187,7 @@ describe.each(POOLS)("in %s, a connection opens although its first backend is go
     if (then !== "late") deliverLate();
     await site.advance(400);
     if (dies) site.killHost(1);
-    else await site.apply(poolObject("web", DIPS.slice(1), spec));
+    else await site.apply(poolObject("web", [], { ...spec, members }));
     const isLate = loss === "late";
     loss = isLate ? loss : "none";
     await site.advance(700); // the clients repeat their SYNs
