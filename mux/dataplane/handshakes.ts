@@ -10,7 +10,7 @@
  * The successor is an untrusted entry of its own, so it ends like any other handshake that is never completed.
  *
  * Invariants
- * (H1) A SYN alone never moves an open connection (RFC 5961 §4), and neither does a FIN or a RST before it.
+ * (H1) A SYN alone never moves an open connection (RFC 5961 §4). After a FIN or a RST, see `answered`.
  * (H2) Copies of a SYN go to one member for as long as it takes new connections.
  * (H3) A member that takes no new connections gets no SYN.
  * (H4) A backend that still has an old connection with these ports answers the SYN with an ACK. The client's reset must
@@ -105,13 +105,14 @@ export class Handshakes {
     this.#kernel.pending.store(flows.index.tableHashAt(entry), hash, word, flows.generation(entry));
   }
 
-  /** Returns the member that gets a reset for a closed flow instead of the flow's own (H4), or `NOT_FOUND`. */
+  /** Returns the member that gets a reset instead of a closed or unopened flow's own (H4), or `NOT_FOUND`. */
   memberOfReset(entry: number, header: PacketHeader, sequence: number): number {
     const flows = this.#flows;
-    if ((header.tcpFlags & TCP_RST) === 0 || !flows.has(entry, CLOSED)) return NOT_FOUND;
-    const successor = flows.successorOf(entry, header);
+    const successor = (header.tcpFlags & TCP_RST) === 0 ? NOT_FOUND : flows.successorOf(entry, header);
     if (successor === NOT_FOUND || !this.isValid(successor)) return NOT_FOUND;
-    return this.#follows(entry, flows.isn(successor), sequence) ? NOT_FOUND : flows.member(successor);
+    const isn = flows.isn(successor);
+    const isOver = flows.has(entry, CLOSED) || (isn === flows.isn(entry) && !flows.has(entry, HAS_OPENED));
+    return isOver && !this.#follows(entry, isn, sequence) ? flows.member(successor) : NOT_FOUND;
   }
 
   /** True for a copy of a closed connection's SYN, if its successor has another ISN (H6). */
@@ -135,19 +136,18 @@ export class Handshakes {
     if ((header.tcpFlags & (TCP_FIN | TCP_RST)) !== 0) flows.mark(entry, CLOSED);
   }
 
-  /** Gives a closed flow's entry to its successor, if that is at `member`, whose host reports that it has answered. */
+  /** Gives a closed, silent flow's entry to its successor at `member`, whose host reports that it has answered. */
   answered(entry: number, header: PacketHeader, member: number, now: number): void {
     const flows = this.#flows;
     const successor = flows.has(entry, CLOSED) ? flows.successorOf(entry, header) : NOT_FOUND;
     if (successor === NOT_FOUND || flows.isn(successor) === flows.isn(entry)) return; // none, or a late copy's
+    if (flows.idleMs(entry, now) < flows.idleMs(successor, now)) return; // the old flow is half-closed, and goes on
     if (flows.member(successor) === member) this.#takeOver(entry, successor, now);
   }
 
   #takeOver(entry: number, successor: number, now: number): void {
     const flows = this.#flows;
-    const member = flows.member(successor);
-    const generation = flows.generation(successor);
-    const isn = flows.isn(successor);
+    const [member, generation, isn] = [flows.member(successor), flows.generation(successor), flows.isn(successor)];
     flows.remove(successor); // first, so that its room is free
     flows.restart(entry, member, generation, now);
     flows.setIsn(entry, isn);

@@ -103,6 +103,13 @@ describe.skipIf(!isRoot).each(CASES)(`a reused port of $what, through $path (${n
     expectHandshakeAt(2);
   });
 
+  it("sends the client's reset to the second member, which may have an old connection, too", () => {
+    elapse();
+    leadTo(2);
+    expect([send("S", ISN), send("R", FORMER_ISN + 2)]).toEqual([2, 2]);
+    expectHandshakeAt(2);
+  });
+
   it("does so if the second member leaves, too", () => {
     elapse();
     leadTo(2);

@@ -81,6 +81,17 @@ describe("a connection at a shared locator", () => {
     expect(bench.agent.openConnections(), "one entry each").toBe(20);
   });
 
+  it("lets a displaced backend with two VIPs repeat its SYN-ACK, and still resets other unknown segments", () => {
+    const bench = new AgentBench([...ITEMS, endpointItem(80, 8_080, 2, "203.0.113.99")]);
+    fromMux(bench, segment("S"));
+    answer(bench, 2, "SA");
+    bench.change(upsert(table(2, 3)));
+    expect(fromMux(bench, segment("S"))).toEqual([3]);
+    const refusalsOf = (flags: string, port: number) =>
+      bench.fromBackendOf(2, tcp("10.0.0.2:8080", `${CLIENT}:${port}`, flags)).toBackend.length;
+    expect([refusalsOf("SA", 40_000), refusalsOf("A", 40_001)]).toEqual([0, 1]);
+  });
+
   it("goes to a member that takes new connections if the slot's owner is on another host", () => {
     const bench = new AgentBench([...ITEMS, owner(9, "10.0.9.9"), table(2, 1, 3, 9)]);
     const syns = Array.from({ length: 100 }, (_, n) => segment("S", 40_000 + n));

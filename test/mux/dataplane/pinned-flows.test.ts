@@ -215,6 +215,20 @@ describe("a connection that the MUX has seen begin", () => {
     expect(segmentTo(80), "a late copy of the message").toEqual([locatorOf(other)]);
   });
 
+  it.each([
+    ["goes to the DIP that reports a newer handshake, once it is closed", false],
+    ["stays at its DIP despite such a report, if it is half-closed and has had segments since", true],
+  ])("%s", (_, goesOn) => {
+    segmentTo(80, "FA");
+    bench.change(upsert(poolItem(...equalMembers(other))));
+    bench.elapse(1_000);
+    bench.send(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 9_000_000 }));
+    bench.elapse(1_000);
+    if (goesOn) segmentTo(80);
+    bench.send(message(other));
+    expect(segmentTo(80)).toEqual([locatorOf(goesOn ? first : other)]);
+  });
+
   it("keeps its entry if its port now belongs to inbound NAT, which has no second chance", () => {
     const nat = { kind: "nat", vipId: 1, protocol: 6, port: 80, dipId: other } as unknown as MuxItem;
     bench.change(remove("rule/1/6/80"), upsert(ruleItem(1, 0)), upsert(nat));
