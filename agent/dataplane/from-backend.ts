@@ -225,7 +225,7 @@ export class FromBackend {
     const { inner, dipId } = packet;
     const isOfEndpoint = this.#parts.tables.endpoints.leadsTo(dipId, PROTOCOL_TCP, inner.sourcePort);
     const { unknown } = this.#stages.life;
-    const mayBeDisplaced = (inner.tcpFlags & TCP_SYN) !== 0 && unknown.hasDisplaced(nowMs); // only handshakes are
+    const mayBeDisplaced = (inner.tcpFlags & TCP_SYN) !== 0 && unknown.hasDisplaced(nowMs); // a repeated SYN-ACK
     const mayBeOpen = mayBeDisplaced || unknown.hasInbound(PROTOCOL_TCP, nowMs) || unknown.hasQuietConnections(nowMs);
     if (isOfEndpoint ? !mayBeOpen : !this.#parts.kernelSnat.hasFormer) answerUnreachable(packet, dipId, out);
     return DROP.no_flow;

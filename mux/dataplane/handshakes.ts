@@ -4,7 +4,7 @@
  *
  *     SYN, and the pool selects another member -> to that member, stored as the *successor* of the open connection
  *         a segment that follows this SYN      -> the successor takes over the entry
- *         a reset, after the connection's end  -> to the successor (H4)
+ *         a reset, if closed or not yet opened -> to the successor (H4)
  *         any other segment                    -> to the member of the open connection
  *
  * The successor is an untrusted entry of its own, so it ends like any other handshake that is never completed.
@@ -33,6 +33,8 @@ import type { MemberTable } from "./members.js";
 
 /** Number of bytes that a client may send before its first segments are acknowledged: an unscaled window. */
 export const FIRST_BYTES_MAX = 65_535;
+/** Marks a successor whose old connection has had a segment since the SYN. Successors do not use this bit otherwise. */
+const OLD_GOES_ON = HAS_OPENED;
 
 export class Handshakes {
   readonly #flows: FlowTable;
@@ -133,6 +135,7 @@ export class Handshakes {
     const successor = flows.successorOf(entry, header);
     if (successor !== NOT_FOUND && this.#follows(entry, flows.isn(successor), sequence))
       this.#takeOver(entry, successor, now);
+    else if (successor !== NOT_FOUND && (header.tcpFlags & TCP_RST) === 0) flows.mark(successor, OLD_GOES_ON);
     if ((header.tcpFlags & (TCP_FIN | TCP_RST)) !== 0) flows.mark(entry, CLOSED);
   }
 
@@ -141,8 +144,7 @@ export class Handshakes {
     const flows = this.#flows;
     const successor = flows.has(entry, CLOSED) ? flows.successorOf(entry, header) : NOT_FOUND;
     if (successor === NOT_FOUND || flows.isn(successor) === flows.isn(entry)) return; // none, or a late copy's
-    if (flows.idleMs(entry, now) < flows.idleMs(successor, now)) return; // the old flow is half-closed, and goes on
-    if (flows.member(successor) === member) this.#takeOver(entry, successor, now);
+    if (flows.member(successor) === member && !flows.has(successor, OLD_GOES_ON)) this.#takeOver(entry, successor, now);
   }
 
   #takeOver(entry: number, successor: number, now: number): void {
@@ -172,7 +174,6 @@ export class Handshakes {
 
   /** True if the entry, of any protocol, still leads to its member. */
   isValid(entry: number): boolean {
-    const flows = this.#flows;
-    return this.#members.isValid(flows.member(entry), flows.generation(entry), flows.protocol(entry));
+    return this.#members.isValid(this.#flows.member(entry), this.#flows.generation(entry), this.#flows.protocol(entry));
   }
 }

@@ -93,11 +93,10 @@ export class PinnedFlows {
     sequence: number,
     now: number,
   ): number {
-    const { members } = this.#tables;
     const flows = this.#flows;
     if (member === NOT_FOUND) return NOT_FOUND;
     const { protocol } = header;
-    const generation = members.generation(member, protocol);
+    const generation = this.#tables.members.generation(member, protocol);
     const entry = flows.find(hash, header, vipId, ports, protocol);
     if (entry === NOT_FOUND) {
       const added = flows.insert(hash, header, vipId, ports, protocol, member, generation, TRUSTED, now);

@@ -13,9 +13,8 @@ export interface KernelMemory {
   readonly shared: ArrayBuffer;
   readonly arrays: Readonly<Record<MapName, ArrayBuffer>>;
   /** Atomic accesses, which the processor does not reorder with other loads and stores. */
-  readonly ordered: {
+  readonly ordered: Record<"store" | "or" | "and", (words: Int32Array, at: number, value: number) => number> & {
     load(words: Int32Array, at: number): number;
-    store(words: Int32Array, at: number, value: number): number;
   };
 }
 

@@ -221,10 +221,10 @@ describe("a connection that the MUX has seen begin", () => {
   ])("%s", (_, goesOn) => {
     segmentTo(80, "FA");
     bench.change(upsert(poolItem(...equalMembers(other))));
-    bench.elapse(1_000);
     bench.send(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 9_000_000 }));
-    bench.elapse(1_000);
     if (goesOn) segmentTo(80);
+    bench.elapse(1_000);
+    bench.send(message(first)); // renews the entry, but is no segment
     bench.send(message(other));
     expect(segmentTo(80)).toEqual([locatorOf(goesOn ? first : other)]);
   });
