@@ -15,7 +15,7 @@ const steps = [
   ["format of C", join(root, "scripts", "format-c.mjs"), ["--check"]],
   [
     "import rules",
-    tool("dependency-cruiser", "bin", "dependency-cruise.mjs"),
+    tool("dependency-cruiser", "bin", "dependency-cruiser.mjs"),
     ["--config", ".dependency-cruiser.cjs", "--output-type", "err", ...ruledFolders],
   ],
   ["alert rules", join(root, "scripts", "alert-rules.mjs"), []],

@@ -34,7 +34,7 @@ export function inline(text, constants) {
   return result + text.slice(done);
 }
 
-const parse = (text) => ts.createSourceFile("module.js", text, ts.ScriptTarget.ES2022, true);
+const parse = (text) => ts.createSourceFile("module.js", text, ts.ScriptTarget.Latest, true);
 
 /** Constants that a module exports or imports from others of ours, by their names in it. */
 async function constantsOf(url, text) {

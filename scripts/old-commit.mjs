@@ -90,6 +90,9 @@ function packageCommit(commit) {
   run("git", ["init", "--quiet", checkout], root);
   run("git", ["fetch", "--quiet", "--depth=1", root, hash], checkout);
   run("git", ["checkout", "--quiet", hash], checkout);
+  // Releases before 0.5.0 refuse a Node.js that needs libatomic, so they get today's check of the runtime.
+  const runtimeCheck = join("scripts", "packaging", "runtime.mjs");
+  cpSync(join(root, runtimeCheck), join(checkout, runtimeCheck));
   const made = run(process.execPath, [join("scripts", "package.mjs"), "--fast", "--format", "deb"], checkout);
   renameSync(made.trim(), file);
   rmSync(checkout, { recursive: true });

@@ -1,5 +1,12 @@
-// Runs the sources directly in Node: `node --import ./scripts/run-ts.mjs test/sim/main.ts`. Types are removed while a
-// file is loaded.
-import { register } from "node:module";
+// Runs the sources directly in Node: `node --import ./scripts/run-ts.mjs test/sim/main.ts`. Node removes the types
+// itself, and this hook resolves "./x.js" to "./x.ts".
+import { existsSync } from "node:fs";
+import { registerHooks } from "node:module";
 
-register("./run-ts-hooks.mjs", import.meta.url);
+registerHooks({
+  resolve(specifier, context, next) {
+    if (!/^\.\.?\/.*\.js$/.test(specifier)) return next(specifier, context);
+    const source = specifier.replace(/\.js$/, ".ts");
+    return next(existsSync(new URL(source, context.parentURL)) ? source : specifier, context);
+  },
+});

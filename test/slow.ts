@@ -65,7 +65,6 @@ export const SLOW: readonly string[] = [
   // A browser, and other programs.
   "cli/console-page",
   "kit/evidence",
-  "runtime/late-flags",
   "runtime/node-contracts",
   "runtime/peer-death",
   "runtime/reflection",
@@ -232,7 +231,6 @@ export const LONGEST: readonly string[] = [
   "raft/slow-sites",
   "raft/snapshot-transfer",
   "raft/storage-damage",
-  "runtime/late-flags",
   "runtime/reflection",
   "sandbox/site-story",
   "sim/determinism",

@@ -33,7 +33,7 @@ export class HttpsApi implements KubernetesApi {
     if (kubeconfig === null && process.env["KUBERNETES_SERVICE_HOST"] === undefined)
       throw new AnantaError("INVALID_ARGUMENT", "this is not a pod; name the cluster with --kubeconfig FILE");
     const client = await import("@kubernetes/client-node").catch((caught: unknown) => {
-      const remedy = "install it beside ananta: npm install --global @kubernetes/client-node@1";
+      const remedy = "install it beside ananta: npm install --global @kubernetes/client-node@2";
       throw new AnantaError(
         "FAILED_PRECONDITION",
         `the Kubernetes client is missing (${messageOf(caught)}); ${remedy}`,

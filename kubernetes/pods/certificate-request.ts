@@ -71,4 +71,5 @@ async function requestFor(key: string): Promise<string> {
   return request.toString("pem");
 }
 
-export const publicKeyOf = (key: string): Buffer => createPublicKey(key).export({ type: "spki", format: "der" });
+export const publicKeyOf = (key: string): Buffer<ArrayBuffer> =>
+  createPublicKey(key).export({ type: "spki", format: "der" });

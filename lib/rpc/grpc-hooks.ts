@@ -1,6 +1,6 @@
 /** Changes to the HTTP/2 servers inside grpc-js, for which it has no options. */
 import type { Server as GrpcJsServer, ServerCredentials } from "@grpc/grpc-js";
-import type { Http2Server, IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
+import type { Http2Server, IncomingHttpHeaders } from "node:http2";
 import type { Socket } from "node:net";
 
 /** Longest deadline of a call, in hours: timers of Node.js hold 24.8 days. Longer deadlines are shortened to it. */
@@ -34,12 +34,12 @@ export function limitDeadlines(server: Http2Server): void {
  * as when a damaged frame follows its headers. grpc-js would throw when answering it, and crash the process.
  */
 export function filterStreams(server: Http2Server, isWanted: (headers: IncomingHttpHeaders) => boolean): void {
-  const listeners = server.listeners("stream") as ((stream: ServerHttp2Stream, headers: unknown) => void)[];
+  const listeners = server.listeners("stream");
   server.removeAllListeners("stream");
-  server.on("stream", (stream, headers) => {
+  server.on("stream", (stream, headers, flags, rawHeaders) => {
     stream.on("error", () => undefined); // "close" follows
     if (stream.destroyed || stream.closed || !isWanted(headers)) return;
-    for (const listener of listeners) listener(stream, headers);
+    for (const listener of listeners) listener(stream, headers, flags, rawHeaders);
   });
 }
 

@@ -83,7 +83,9 @@ export interface CertificateRequest {
 /** Like `issueCertificate`, for a key that its owner has made. Returns PEM. */
 export async function certify(ca: Issued, identity: Identity, request: CertificateRequest): Promise<string> {
   const issuer = new x509.X509Certificate(ca.certificate);
-  const publicKey = await webcrypto.subtle.importKey("spki", request.publicKey, ALGORITHM, true, ["verify"]);
+  const publicKey = await webcrypto.subtle.importKey("spki", Buffer.from(request.publicKey), ALGORITHM, true, [
+    "verify",
+  ]);
   const [notBefore, notAfter] = [new Date(request.fromMs), new Date(request.untilMs)];
   const certificate = await x509.X509CertificateGenerator.create({
     subject: [

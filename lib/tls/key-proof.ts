@@ -26,7 +26,7 @@ export const keyOfText = (text: string): KeyObject =>
 
 /** Generates a P-256 private key, as PEM. */
 export const newKey = (): string =>
-  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
+  generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" });
 
 export const secretHashOf = (secret: string): string => sha256(secret);
 

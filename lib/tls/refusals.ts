@@ -31,7 +31,7 @@ export class Refusals {
       this.#reasons.set(session, this.#arriving!); // set by `refuse`, which emits "connection"
       session.once("stream", () => setTimeout(() => session.close(), CLOSE_AFTER_MS).unref());
     });
-    this.#server.on("stream", (stream, headers) => this.#answer(stream, headers));
+    this.#server.on("stream", (stream, headers) => this.#answer(stream as ServerHttp2Stream, headers));
   }
 
   refuse(socket: Socket, message: string, httpMessage = message): void {

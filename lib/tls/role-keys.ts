@@ -36,7 +36,7 @@ export function roleKeyOf(serverKey: string, role: KeyedRole): RoleKey {
   const publicKey = keyText(createPublicKey(key));
   const proof = proofOf(serverKey, "grant", `${role} ${publicKey}`);
   const grant = `${textOf(proof.publicKey)}.${textOf(proof.signature)}`;
-  return { key: key.export({ type: "pkcs8", format: "pem" }).toString(), publicKey, grant };
+  return { key: key.export({ type: "pkcs8", format: "pem" }), publicKey, grant };
 }
 
 /** Returns the key of the server that has granted the role to `publicKey`; null: the grant is wrong. Never throws. */

@@ -10,7 +10,7 @@ import { assert } from "../../lib/core/assert.js";
 
 type Run = () => Promise<unknown>;
 interface Options {
-  readonly priority?: number;
+  readonly priority?: number | undefined;
 }
 
 /** Number of levels, from 0 (first) to LEVELS - 1 (last). */
@@ -52,5 +52,9 @@ export class DrainQueue implements Queue<Run, Options> {
 
   setPriority(): void {
     assert(false, "drain tasks keep the priority they were scheduled with");
+  }
+
+  remove(): void {
+    assert(false, "drain tasks are never aborted");
   }
 }

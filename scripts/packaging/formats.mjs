@@ -55,7 +55,7 @@ Version: ${version}
 Architecture: ${debianName(arch)}
 Maintainer: ${MAINTAINER}
 Installed-Size: ${files.reduce((sum, file) => sum + Math.ceil(statSync(file).size / 1_024), 0)}
-Depends: libc6 (>= ${glibcOf(native)}), libstdc++6, libgcc-s1, iproute2, libbpf1 | libbpf0
+Depends: libc6 (>= ${glibcOf(native)}), libstdc++6, libgcc-s1, libatomic1, iproute2, libbpf1 | libbpf0
 Recommends: nftables
 Section: net
 Priority: optional

@@ -4,8 +4,8 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { SetupError } from "../setup.mjs";
 
-/** Libraries that every server has: those of the C library and of GCC. */
-const BASE_LIBRARY = /^(linux-vdso|ld-linux.*|libc|libm|libdl|libpthread|librt|libstdc\+\+|libgcc_s)\.so\./;
+/** Libraries of the C library and of GCC. The Debian package depends on them. */
+const BASE_LIBRARY = /^(linux-vdso|ld-linux.*|libc|libm|libdl|libpthread|librt|libstdc\+\+|libgcc_s|libatomic)\.so\./;
 /** Places of the licence, seen from the folder of the program: in the archives of nodejs.org, and in packages. */
 const LICENCES = ["../LICENSE", "../share/doc/nodejs/LICENSE", "../share/doc/node/LICENSE"];
 const REMEDY = "unpack a Linux archive of nodejs.org, and name its bin/node with --runtime";
@@ -17,6 +17,10 @@ const foreignLibraries = (listing) =>
   [...listing.matchAll(/^\s*(?:\S*\/)?(\S+\.so\S*)/gm)]
     .map(([, name]) => name)
     .filter((name) => !BASE_LIBRARY.test(name));
+
+/** Returns the path of the licence that belongs to this Node.js program, or undefined. */
+export const licenceOf = (program) =>
+  LICENCES.map((place) => join(dirname(program), place)).find((file) => existsSync(file));
 
 /** Throws SetupError unless `path` is a Node.js of version `least` or later that runs on a bare server. */
 export function examineRuntime(path, least) {
@@ -32,7 +36,7 @@ export function examineRuntime(path, least) {
   const program = realpathSync(execPath);
   const foreign = foreignLibraries(execFileSync("ldd", [program], { encoding: "utf8" }));
   if (foreign.length > 0) throw refuse(`needs ${foreign.join(", ")}, which a bare server lacks`);
-  const licence = LICENCES.map((place) => join(dirname(program), place)).find((file) => existsSync(file));
+  const licence = licenceOf(program);
   if (licence === undefined) throw refuse("has no file LICENSE beside its folder, and the packages must contain it");
   return { program, version, arch, licence };
 }

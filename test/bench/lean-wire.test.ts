@@ -1,6 +1,6 @@
 /** The messages encoded by hand equal those that protobufjs creates from the .proto file. */
 import { fileURLToPath } from "node:url";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import protobuf from "protobufjs";
 import { expect, test } from "vitest";
 import { putRequest, readPutResponse, readStatusResponse } from "./etcd/lean-wire.js";
@@ -16,9 +16,9 @@ function framed(message: Uint8Array): Uint8Array {
   return frame;
 }
 
-test("a put is framed and encoded as protobufjs does it, for all lengths", () => {
+test("a put is framed and encoded as protobufjs does it, for all lengths", async () => {
   const bytes = fc.oneof(fc.uint8Array({ minLength: 1, maxLength: 300 }), fc.constant(new Uint8Array(20_000).fill(3)));
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, bytes, (key, value) => {
       const expected = type("PutRequest").encode({ key, value }).finish();
       expect(Buffer.compare(putRequest(key, value), framed(expected))).toBe(0);
@@ -27,8 +27,8 @@ test("a put is framed and encoded as protobufjs does it, for all lengths", () =>
   );
 });
 
-test("the revision of an answer is read among unknown fields", () => {
-  fc.assert(
+test("the revision of an answer is read among unknown fields", async () => {
+  await fc.assert(
     fc.property(fc.nat(), fc.nat(), (revision, term) => {
       const header = { memberId: 7, revision, raftTerm: term };
       expect(readPutResponse(framed(type("PutResponse").encode({ header }).finish()))).toBe(revision);

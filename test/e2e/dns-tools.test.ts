@@ -73,7 +73,7 @@ test("several queries on one connection get their responses in order, and a brok
   const framed = Buffer.concat([Buffer.from([0, query.length]), query]);
   const socket = connect(Number(port), "127.0.0.1");
   const received: Buffer[] = [];
-  socket.on("data", (bytes) => received.push(bytes));
+  socket.on("data", (bytes: Buffer) => received.push(bytes));
   const closed = new Promise((resolve) => socket.once("close", resolve));
   socket.write(Buffer.concat([framed, framed, framed.subarray(0, 9)]));
   socket.write(Buffer.concat([framed.subarray(9), Buffer.from([0, 1, 0])]));

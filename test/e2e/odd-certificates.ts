@@ -47,6 +47,6 @@ export async function oddCertificate(options: OddOptions = {}): Promise<OddCerti
       ...(names.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names, true)]),
     ],
   });
-  const key = KeyObject.from(keys.privateKey).export({ type: "pkcs8", format: "pem" }).toString();
+  const key = KeyObject.from(keys.privateKey).export({ type: "pkcs8", format: "pem" });
   return { cert: `${certificate.toString("pem")}\n`, key, subject, keys };
 }

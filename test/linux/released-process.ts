@@ -3,7 +3,6 @@
  * so the types below are those of release 0.4.0. The process gets a `Start`, and replies when it serves. At the next
  * message it replies with its flows, and ends as for an upgrade.
  */
-import { once } from "node:events";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 
@@ -38,7 +37,7 @@ interface Modules {
   "kubernetes/pods/mux-guard": { writeGuard(uplink: string, own: readonly string[]): Promise<unknown> };
 }
 
-const [{ folder, role, hooks, pods }] = (await once(process, "message")) as [Start];
+const { folder, role, hooks, pods } = await new Promise<Start>((resolve) => process.once("message", resolve));
 const load = <Name extends keyof Modules>(name: Name): Promise<Modules[Name]> =>
   import(pathToFileURL(join(folder, `${name}.ts`)).href) as Promise<Modules[Name]>;
 

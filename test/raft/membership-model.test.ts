@@ -1,5 +1,5 @@
 /** Compares memberships with a simple model: sets of ids that change in any order. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { nodeId, type NodeId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
@@ -126,7 +126,7 @@ describe("changes", () => {
         expect(outcomes.get(`${kind} ${outcome}`) ?? 0, `${kind} ${outcome}`).toBeGreaterThan(5);
   });
 
-  test("a joint membership shares a voter with every quorum of the previous and of the next one", () => {
+  test("a joint membership shares a voter with every quorum of the previous and of the next one", async () => {
     const sides = fc.array(fc.boolean(), { minLength: 12, maxLength: 12 });
     const before = founders(1, 2, 3, 4);
     const learning = changedMembership(before, { kind: "add-learner", member: at(5) });
@@ -136,7 +136,7 @@ describe("changes", () => {
       changedMembership(learning.membership, { kind: "promote", id: nodeId(5), replacing: nodeId(2) }),
       changedMembership(learning.membership, { kind: "remove", id: nodeId(3) }),
     ].map((changed) => (changed.kind === "next" ? changed.membership : before));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...joints), sides, (joint, side) => {
         const wins = (membership: Membership, wanted: boolean): boolean =>
           voteOutcome(

@@ -1,5 +1,5 @@
 /** Membership as a value: results of each change, refusals with their reasons, and its encoding. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import {
@@ -125,7 +125,7 @@ describe("a change", () => {
     expect(leftJoint(joint.membership)).toMatchObject({ voters: [1, 2], outgoing: [], removed: [3, 9] });
   });
 
-  test("any sequence of changes keeps the invariants of memberships", () => {
+  test("any sequence of changes keeps the invariants of memberships", async () => {
     const change: fc.Arbitrary<MembershipChange> = fc
       .tuple(fc.constantFrom("add", "promote", "remove", "name"), fc.integer({ min: 1, max: 12 }), fc.nat(12))
       .map(([kind, id, other]) => {
@@ -133,7 +133,7 @@ describe("a change", () => {
         if (kind === "promote") return promote(id, other === 0 ? null : other);
         return kind === "remove" ? remove(id) : name(id, `f${other % 2}`);
       });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 40 }), (changes) => {
         let now = three;
         const everRemoved = new Set<NodeId>(now.removed);
@@ -195,13 +195,13 @@ describe("an encoded membership", () => {
   });
 });
 
-test("the log of memberships behaves like a list with all that were appended and not truncated", () => {
+test("the log of memberships behaves like a list with all that were appended and not truncated", async () => {
   const step = fc.record({
     kind: fc.constantFrom("append", "truncate", "compact", "restore"),
     at: fc.nat(9),
     hasMembership: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), (program) => {
       const log = new MembershipLog(0 as LogIndex, one);
       let naive = [{ index: 0, membership: one }];

@@ -1,7 +1,7 @@
 /**
  * Compares fast structures with simple models, and decodes what was encoded. fast-check prints the seed of a failure.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { nodeId, type LogIndex, type NodeId, type Term } from "../../lib/core/brands.js";
 import { Inflights } from "../../manager/raft/core/inflights.js";
@@ -34,8 +34,8 @@ describe("quorums", () => {
   const majority = (voters: readonly NodeId[], holds: (voter: NodeId) => boolean): boolean =>
     voters.length === 0 || voters.filter(holds).length * 2 > voters.length;
 
-  test("what a quorum has reached is the largest value that a majority of each half has reached", () => {
-    fc.assert(
+  test("what a quorum has reached is the largest value that a majority of each half has reached", async () => {
+    await fc.assert(
       fc.property(memberships, fc.array(fc.nat(20), { minLength: 10, maxLength: 10 }), (membership, values) => {
         const valueOf = (voter: NodeId): number => values[voter] ?? 0;
         let naive = 0;
@@ -49,8 +49,8 @@ describe("quorums", () => {
     );
   });
 
-  test("an election is won, lost or open according to the votes that are still missing", () => {
-    fc.assert(
+  test("an election is won, lost or open according to the votes that are still missing", async () => {
+    await fc.assert(
       fc.property(
         memberships,
         fc.array(fc.option(fc.boolean()), { minLength: 10, maxLength: 10 }),
@@ -72,8 +72,8 @@ describe("quorums", () => {
     );
   });
 
-  test("any two quorums of one membership share a voter", () => {
-    fc.assert(
+  test("any two quorums of one membership share a voter", async () => {
+    await fc.assert(
       fc.property(memberships, fc.array(fc.boolean(), { minLength: 10, maxLength: 10 }), (membership, side) => {
         const outcome = (wanted: boolean): string =>
           voteOutcome(
@@ -106,8 +106,8 @@ describe("the log", () => {
     fc.record({ kind: fc.constant("restore" as const), ahead: fc.integer({ min: 1, max: 5 }) }),
   );
 
-  test("behaves like a plain array of all entries with four indexes", () => {
-    fc.assert(
+  test("behaves like a plain array of all entries with four indexes", async () => {
+    await fc.assert(
       fc.property(fc.array(steps, { maxLength: 60 }), (program) => {
         const log = new RaftLog({ index: index(0), term: term(0) }, []);
         /** terms[i] is the term of entry i; terms[0] is before the log. */
@@ -211,8 +211,8 @@ describe("the log", () => {
     );
   });
 
-  test("an append window counts exactly the appends that were added and not yet removed, over a long run", () => {
-    fc.assert(
+  test("an append window counts exactly the appends that were added and not yet removed, over a long run", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.nat(300), fc.nat(3)), { maxLength: 300 }), (program) => {
         const window = new Inflights(8, 1_000);
         let model: { readonly at: number; readonly bytes: number }[] = [];
@@ -315,8 +315,8 @@ describe("encodings", () => {
     fc.record({ kind: kind("snapshot-chunk-ack"), ...common, digest, next: fc.nat(), rewind: fc.boolean() }),
   );
 
-  test("every message decodes to the same value and owns its bytes", () => {
-    fc.assert(
+  test("every message decodes to the same value and owns its bytes", async () => {
+    await fc.assert(
       fc.property(messages, (message) => {
         const sent = Buffer.from(encodeMessage(message)); // a copy in a Buffer, as gRPC returns it
         const frame = ananta.raft.v1.Frame.decode(sent);

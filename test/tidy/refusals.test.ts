@@ -66,7 +66,7 @@ function* filesOf(source: string): Iterable<string> {
 }
 
 function messagesOf(file: string): readonly Made[] {
-  const source = ts.createSourceFile(file, readFileSync(new URL(file, ROOT), "utf8"), ts.ScriptTarget.ES2022, true);
+  const source = ts.createSourceFile(file, readFileSync(new URL(file, ROOT), "utf8"), ts.ScriptTarget.Latest, true);
   const made: Made[] = [];
   const note = (node: ts.Expression | undefined): void => {
     if (node === undefined) return;

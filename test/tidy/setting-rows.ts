@@ -77,7 +77,7 @@ export function rowsOf(schema: z.ZodObject, name: string, sources: readonly stri
 
 function constantsIn(file: string): readonly (readonly [string, ts.VariableDeclaration])[] {
   return ts
-    .createSourceFile(file, read(file), ts.ScriptTarget.ES2022, true)
+    .createSourceFile(file, read(file), ts.ScriptTarget.Latest, true)
     .statements.filter(ts.isVariableStatement)
     .flatMap(({ declarationList }) => declarationList.declarations.map((one) => [one.name.getText(), one] as const));
 }

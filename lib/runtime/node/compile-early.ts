@@ -7,14 +7,7 @@
  */
 import { setFlagsFromString } from "node:v8";
 
-/** Process age in s below which V8's memory reducer has not run yet (`gc-memory-reducer-start-delay-ms` is 8 s). */
-const NO_COLLECTION_SECONDS = 7;
-
 setFlagsFromString("--no-lazy-feedback-allocation");
 setFlagsFromString("--always-sparkplug");
 // V8 would collect the whole heap up to three times after each start, for 0.2 s. `idle-memory.ts` does it once.
 setFlagsFromString("--no-memory-reducer-for-small-heaps");
-// Node.js after 20 prints an error for this flag. V8 aborts with SIGTRAP if the flag is set between two collections of
-// the memory reducer, as can happen when a busy machine is slow to load the modules.
-if (process.versions.node.startsWith("20.") && process.uptime() < NO_COLLECTION_SECONDS)
-  setFlagsFromString("--memory-reducer-single-gc");

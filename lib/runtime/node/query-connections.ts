@@ -48,7 +48,7 @@ export class QueryConnections {
     this.#open.add(connection);
     socket.setNoDelay(true);
     socket.setTimeout(IDLE_MS, () => socket.destroy());
-    socket.on("data", (bytes) => {
+    socket.on("data", (bytes: Buffer) => {
       connection.add(bytes);
       this.#consider(connection);
     });

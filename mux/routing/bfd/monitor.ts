@@ -26,7 +26,7 @@ export class BfdMonitor {
     scavengeWithoutHelpers();
     this.#thread = new Worker(new URL("thread.js", import.meta.url), { workerData });
     this.#thread.on("message", onEvent);
-    this.#thread.on("error", ({ message }) => {
+    this.#thread.on("error", ({ message }: Error) => {
       for (const { router } of this.#neighbours) onEvent({ router, obstacle: "silent", socketProblem: message });
     });
     this.#feeding = setInterval(() => Atomics.add(heartbeat, 0, 1), HEARTBEAT_MS);

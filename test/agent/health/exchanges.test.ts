@@ -50,7 +50,7 @@ describe.each(["grpc", "grpcs"] as const)("a %s check", (protocol) => {
           plain,
           failed: resolve,
         });
-        socket.on("data", (bytes) => tls.received(bytes)).on("close", () => tls.end());
+        socket.on("data", (bytes: Buffer) => tls.received(bytes)).on("close", () => tls.end());
       }
     }).finally(() => socket.destroy());
   }

@@ -7,7 +7,7 @@ import { shell } from "../site/commands.js";
 
 const SUITE = "bookworm";
 /** Packages beside Debian's essential ones. Checks use faketime for a wrong clock. */
-const PACKAGES = ["systemd-sysv", "iproute2", "nginx-light", "curl", "faketime"];
+const PACKAGES = ["systemd-sysv", "iproute2", "libatomic1", "nginx-light", "curl", "faketime"];
 
 const NGINX_SITE = `server {
   listen 80;

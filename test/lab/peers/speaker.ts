@@ -49,5 +49,5 @@ process.on("message", (command: Command) => {
   if (announcer === null) return;
   const { announced, problem, sessions } = announcer;
   process.send?.({ announced, problem, sessions } satisfies Answer);
-  if (command.kind === "stop") process.disconnect();
+  if (command.kind === "stop") process.disconnect?.();
 });

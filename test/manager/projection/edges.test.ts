@@ -2,7 +2,7 @@
  * Validation of input. An entry that a replica cannot decode stops every replica at once, so accepted input must
  * survive the log's encoding.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { AnantaError } from "../../../lib/core/errors.js";
 import { ananta } from "../../../proto/gen/wire.js";
@@ -112,7 +112,7 @@ const EXPECTED = /^(?!INTERNAL)/;
 describe("every API and stream", () => {
   test("refuses values that the log cannot encode; accepted ones can be decoded again", async () => {
     await fc.assert(
-      fc.asyncProperty(message, async (odd) => {
+      fc.property(message, async (odd) => {
         const { time, replica, agents, muxes, site, submit, poisoned, identity } = edge();
         submit({ origin: null, command: { kind: "tick" } });
         site.register("host-1", ["10.0.0.1"], [], bootIdOf("host-1"));

@@ -41,7 +41,7 @@ async function captureApply(tls: TlsMode): Promise<Buffer> {
     ] as const)
       from
         .on("error", () => to.destroy())
-        .on("data", (chunk) => bytes.push(chunk))
+        .on("data", (chunk: Buffer) => bytes.push(chunk))
         .pipe(to);
   }).listen(0, "127.0.0.1");
   await once(relay, "listening");
