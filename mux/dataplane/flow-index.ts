@@ -41,6 +41,8 @@ const COUNT_MAX = 255;
 const tagOf = (tableHash: number): number => (((tableHash & 0xfff) * 255) >> 12) + 1;
 const nextProbe = (probe: number): number => (Math.imul(probe, 0x915f_77f5) + 1) | 0;
 const groupOfEntry = (entry: number): number => (entry / ENTRIES_IN_GROUP) | 0;
+/** Index of the 64-bit word that holds an entry's `MEMBER` and `GENERATION`. */
+const stateAt = (entry: number): number => ((entry << ENTRY_SHIFT) + MEMBER) >> 1;
 
 /** A client's address. */
 export type Source = Pick<PacketHeader, "source0" | "source1" | "source2" | "source3">;
@@ -57,6 +59,8 @@ export class FlowIndex {
   #prefixes: Int32Array;
   #key0 = 0;
   #key1 = 0;
+  /** From `resize` until `catchUp`: the former entries as they were copied, and their new numbers. */
+  #copied: { readonly copies: Int32Array; readonly numbers: Int32Array } | null = null;
 
   /** `room`: number of flows. `memory` null: the kernel forwards nothing by itself. */
   constructor(room: number, memory: KernelMemory | null) {
@@ -207,7 +211,25 @@ export class FlowIndex {
       this.#setPrefix(entry, prefixes[2 * former]!, prefixes[2 * former + 1]!);
       this.#link(entry, tableHash);
     }
+    if (this.#ordered !== null) this.#copied = { copies, numbers };
     return numbers;
+  }
+
+  /**
+   * Applies the moves and marks that the replaced programs have written to `formerEntries` since `resize`, because
+   * their reports may be lost. An entry that the new programs have changed meanwhile stays as it is.
+   */
+  catchUp(formerEntries: ArrayBuffer): void {
+    if (this.#copied === null) return;
+    const { copies, numbers } = this.#copied;
+    const [before, latest] = [new BigInt64Array(copies.buffer), new BigInt64Array(formerEntries)];
+    const states = new BigInt64Array(this.entries.buffer);
+    this.#copied = null;
+    for (let former = 0, copy = 0; former < numbers.length; former++) {
+      if (numbers[former] === NOT_FOUND) continue;
+      const [copied, state] = [before[stateAt(copy++)]!, latest[stateAt(former)]!];
+      if (state !== copied) this.#ordered?.compareExchange(states, stateAt(numbers[former]!), copied, state);
+    }
   }
 
   /**

@@ -150,6 +150,8 @@ export interface ResizableTables {
   trustedFlowsIn(flows: number): number;
   /** `remap` replaces the memory of the tables that change by a copy that the programs do not read yet. */
   resize(sizes: TableSizes, remap: () => void): void;
+  /** Call it after `resize`, as soon as the programs are replaced. `formerEntries`: their array `flow_entries`. */
+  catchUp(formerEntries: ArrayBuffer): void;
 }
 
 export interface BusyClient {
@@ -384,5 +386,6 @@ function resizable(tables: MuxTables, flows: FlowTable): ResizableTables | null 
     isFull: () => flows.sizeOf(TRUSTED) >= flows.quotaOf(TRUSTED),
     trustedFlowsIn: (room) => flows.quotasIn(room)[TRUSTED],
     resize: (sizes, remap) => flows.resize(sizes.flows, () => balancer.resize(sizes, remap)),
+    catchUp: (formerEntries) => flows.index.catchUp(formerEntries),
   };
 }

@@ -113,6 +113,11 @@ export class MuxProgram implements KernelMemory {
     this.sizes = sizes;
   }
 
+  /** Maps the present array a second time, so that it stays readable after `take`. The caller frees the memory. */
+  mapAgain(name: MapName): SharedMemory {
+    return mapMemory(mapBytes(this.sizes, this.queueCount)[name], this.object.map(name).fd);
+  }
+
   get #open(): NonNullable<MuxProgramOptions["open"]> {
     return this.#options.open ?? ((...args) => new BpfObject(MUX_OBJECT, ...args));
   }

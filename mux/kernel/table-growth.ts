@@ -2,7 +2,7 @@
  * Makes the tables of a MUX in the kernel follow their use (`mux/dataplane/table-sizes.ts`). A change takes a few turns
  * of the event loop, because the kernel verifies each program again:
  *
- *     new arrays -> one program after another -> copy the tables, and replace the programs at the interface
+ *     new arrays -> one program after another -> copy the tables -> replace the programs -> catch up with the old ones
  *
  * Meanwhile the pipeline forwards what the old arrays have no room for, and new flows stay pending in the kernel.
  */
@@ -153,8 +153,11 @@ export class TableGrowth {
       this.stop();
       return;
     }
+    const former = program.mapAgain("flow_entries");
     tables.resize(resized.sizes, () => program.take(resized));
     attached()?.use(resized.object);
+    tables.catchUp(former.bytes);
+    former.free();
     this.#next = this.#refusal = null;
     this.#changedAtMs = clock.nowMs();
     log.info("the tables have another size", {

@@ -1,8 +1,9 @@
 /** The tables of a MUX in the kernel follow their use, and no flow notices it. */
-import { afterEach, describe, expect, it } from "vitest";
+import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
 import type { IpAddress, PoolId } from "../../lib/core/brands.js";
 import { MUX_LAYOUT } from "../../lib/dataplane/layouts.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
+import { NEW_FLOWS_PER_QUEUE } from "../../mux/dataplane/offload/kernel-memory.js";
 import { TableGrowth } from "../../mux/kernel/table-growth.js";
 import { VirtualWorld } from "../kit/virtual-world.js";
 import { dispatchItems } from "../mux/dataplane/dispatch-kit.js";
@@ -32,12 +33,17 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
   let world: VirtualWorld;
   let run: ProgramRun;
 
+  /** Called after the tables have been copied, while the former programs still forward. */
+  let duringResize: () => void;
+
   function begin(bytesMax = 1_024 * MIB): void {
+    duringResize = () => undefined;
     bench = new KernelBench(undefined, MUX_LAYOUT);
     bench.program.list(VIP as IpAddress);
     world = new VirtualWorld({ seed: 1 });
     run = new ProgramRun(bench.program.object.program("take"));
     const use = (): void => {
+      duringResize();
       run.close();
       run = new ProgramRun(bench.program.object.program("take"));
     };
@@ -111,6 +117,65 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
     bench.change(upsert(dipItem(5)), upsert(poolItem(...equalMembers(5))));
     const ofPipeline = clients.map((number) => bench.send(tcp(client(number), `${VIP}:80`, "A"))[0]![19]);
     expect([listed, ofPipeline]).toEqual([2_000, dips]);
+  });
+
+  describe("keep what the former programs have done since the copy, though its reports are lost:", () => {
+    const CLIENTS = numbers(30, 60_000);
+    const [FORMER_ISN, ISN] = [1_000, 9_000_000];
+    const LEAST = { redispatch: true, leastConnections: true } as const;
+    const packets = (flags: string, sequence: number) =>
+      CLIENTS.map((number) => tcp(client(number), `${VIP}:80`, flags, { sequence }));
+    const byProgram = (flags: string, sequence: number) => packets(flags, sequence).map(fate);
+    const byMux = (flags: string, sequence: number) =>
+      packets(flags, sequence).map((sent) => (typeof fate(sent) === "number" ? fate(sent) : bench.send(sent)[0]![19]));
+    const leadTo = (dipId: number) =>
+      bench.change(upsert({ ...poolItem(...equalMembers(dipId)), dispatch: LEAST } as MuxItem));
+    const all = (dipId: number) => CLIENTS.map(() => dipId);
+
+    beforeEach(async () => {
+      begin();
+      bench.change(...dispatchItems(LEAST).map(upsert));
+      leadTo(1);
+      await elapse(100);
+      expect([byProgram("S", FORMER_ISN), byProgram("A", FORMER_ISN + 1)]).toEqual([all(1), all(1)]);
+      await elapse(100);
+    });
+
+    /** Makes the flow table grow, and returns the result of `action`, which runs just after the copy. */
+    async function whileGrowing<Result>(action: () => Result): Promise<Result | undefined> {
+      let result: Result | undefined;
+      duringResize = () => {
+        result = action();
+        segments(numbers(NEW_FLOWS_PER_QUEUE, 30_000), "S");
+      };
+      const former = bench.program.object;
+      const close = vi.spyOn(former, "close").mockReturnValue(); // an interface keeps its programs loaded
+      await connect(numbers(4_500));
+      close.mockRestore();
+      former.close();
+      return result;
+    }
+
+    it("a connection on reused ports stays at its new member", async () => {
+      byProgram("FA", FORMER_ISN + 1);
+      leadTo(2);
+      expect(await whileGrowing(() => [byProgram("S", ISN), byProgram("A", ISN + 1)])).toEqual([all(2), all(2)]);
+      expect(byMux("PA", ISN + 1)).toEqual(all(2));
+    });
+
+    it("one that has reopened a closed flow stays through a late copy of its SYN", async () => {
+      byProgram("FA", FORMER_ISN + 1);
+      expect(await whileGrowing(() => [byProgram("S", ISN), byProgram("A", ISN + 1)])).toEqual([all(1), all(1)]);
+      leadTo(2);
+      byMux("S", ISN);
+      expect(byMux("A", ISN + 50)).toEqual(all(1));
+    });
+
+    it("one that has ended lets the program begin the next at another member", async () => {
+      expect(await whileGrowing(() => byProgram("FA", FORMER_ISN + 1))).toEqual(all(1));
+      leadTo(2);
+      expect([byProgram("S", ISN), byProgram("A", ISN + 1)]).toEqual([all(2), all(2)]);
+    });
   });
 
   it("do not grow in a flood, and still take real connections", async () => {

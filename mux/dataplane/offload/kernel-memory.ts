@@ -15,6 +15,7 @@ export interface KernelMemory {
   /** Atomic accesses, which the processor does not reorder with other loads and stores. */
   readonly ordered: Record<"store" | "or" | "and", (words: Int32Array, at: number, value: number) => number> & {
     load(words: Int32Array, at: number): number;
+    compareExchange(words: BigInt64Array, at: number, expected: bigint, value: bigint): bigint;
   };
 }
 
