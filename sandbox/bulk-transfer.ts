@@ -10,7 +10,6 @@
  */
 import { createHash, type Hash } from "node:crypto";
 import type { IpAddress, Port } from "../lib/core/brands.js";
-import { entryOf } from "../lib/core/maps.js";
 import type { Random } from "../lib/core/random.js";
 import type { Endpoint, TcpApplication, TcpHandle } from "./endpoints/endpoint.js";
 import { line, LineReader } from "./endpoints/identity-server.js";
@@ -36,7 +35,7 @@ export class HashServer implements TcpApplication {
   }
 
   #stateOf(connection: TcpHandle): { readonly hash: Hash; bytes: number } {
-    return entryOf(this.#connections, connection, () => ({ hash: createHash("sha256"), bytes: 0 }));
+    return this.#connections.getOrInsertComputed(connection, () => ({ hash: createHash("sha256"), bytes: 0 }));
   }
 }
 

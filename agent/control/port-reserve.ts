@@ -285,8 +285,7 @@ export class PortReserve {
 /** Pause that follows a refusal of the account's last request. */
 function pauseOf({ groupId, requestPauses, releasePause }: Account, kind: RequestKind): Pause {
   if (kind === "release") return releasePause;
-  const pause = requestPauses.get(groupId) ?? { untilMs: 0, refusals: 0 };
-  requestPauses.set(groupId, pause);
+  const pause = requestPauses.getOrInsertComputed(groupId, () => ({ untilMs: 0, refusals: 0 }));
   return pause;
 }
 

@@ -165,8 +165,7 @@ function groupsOf(family: Family, backends: readonly EgressBackend[]): readonly 
   for (const { address, mac, policy } of backends) {
     const key = mac === undefined ? `${family} saddr` : `ether saddr . ${family} saddr`; // (E2)
     const name = JSON.stringify([key, policy]);
-    const group = groups.get(name) ?? { key, policy, members: [] };
-    groups.set(name, group);
+    const group = groups.getOrInsertComputed(name, () => ({ key, policy, members: [] }));
     group.members.push(mac === undefined ? address : `${mac} . ${address}`);
   }
   return [...groups.values()]

@@ -50,8 +50,7 @@ export function localRules(
   for (const [dip, all] of leaving) {
     if (routed.has(dip) || all.some(({ destinations, except }) => (destinations ?? except) === undefined)) continue;
     const key = all.map(({ vipId }) => vipId).join();
-    const scope = byVips.get(key) ?? scopeOf(dip, all);
-    byVips.set(key, scope);
+    const scope = byVips.getOrInsertComputed(key, () => scopeOf(dip, all));
     scopes.set(dip, scope);
   }
   const prefixes = internal

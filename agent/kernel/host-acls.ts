@@ -44,8 +44,7 @@ export class HostAcls {
     }
     const numbers = new Map([[OPEN, OPEN_NUMBER]]);
     for (const [acl, name] of names) {
-      const stored = this.#stored.get(name) ?? this.#write(acl);
-      this.#stored.set(name, stored);
+      const stored = this.#stored.getOrInsertComputed(name, () => this.#write(acl));
       numbers.set(acl, stored.number);
     }
     return numbers;

@@ -200,8 +200,7 @@ export class LocalMaps {
     return new Map(
       [...scopes].map((scope) => {
         const text = [...scope].join();
-        const number = this.#numbers.get(text) ?? before.get(text) ?? ++this.#lastNumber;
-        this.#numbers.set(text, number);
+        const number = this.#numbers.getOrInsertComputed(text, () => before.get(text) ?? ++this.#lastNumber);
         return [scope, number];
       }),
     );

@@ -2,7 +2,6 @@
 import type { ApiObject } from "../../lib/client/index.js";
 import type { AddressFamily } from "../../lib/core/address.js";
 import { isEqual } from "../../lib/core/equal.js";
-import { entryOf } from "../../lib/core/maps.js";
 import type { Outbound } from "../translate/frontend.js";
 import {
   GROUP_LABEL,
@@ -106,7 +105,7 @@ export class Memberships {
   /** `rule` must belong to the view's current policy. */
   of(rule: Rule): Membership {
     if (this.#policy === null) this.#selectAll();
-    return entryOf(this.#cache, rule, () => this.#make(rule));
+    return this.#cache.getOrInsertComputed(rule, () => this.#make(rule));
   }
 
   /** Outbound part of the Vip of these Services or this EgressAddress; null: they have no rule in the family. */

@@ -64,8 +64,7 @@ export class ReadinessGates {
     for (const pod of pods) {
       if (!waits(pod)) continue;
       const holder = cluster.servicesSelecting(pod).find((service) => {
-        const admitted = known.get(service) ?? this.#admittedBy(service);
-        known.set(service, admitted);
+        const admitted = known.getOrInsertComputed(service, () => this.#admittedBy(service));
         return admitted.some(([family, uids]) => pod.addresses[family] !== undefined && !uids.has(pod.uid));
       }); // (G1)
       if (holder === undefined) this.#open(pod);

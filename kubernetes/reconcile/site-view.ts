@@ -18,7 +18,6 @@ import {
 } from "../../lib/client/index.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { FEATURE_LEVEL_MAX, LEVEL_OF } from "../../lib/core/feature-level.js";
-import { entryOf } from "../../lib/core/maps.js";
 import type { Log } from "../../lib/runtime/env.js";
 import { type AddressPools, readAddressPools } from "../translate/address-pools.js";
 import type { Attempt } from "../translate/frontend.js";
@@ -364,6 +363,6 @@ export class SiteView {
 
   /** Returns the object as JSON. It is cached, because the pool of all nodes is in thousands of attempts. */
   #textOf(object: ApiObject): string {
-    return entryOf(this.#texts, object, () => JSON.stringify(object));
+    return this.#texts.getOrInsertComputed(object, () => JSON.stringify(object));
   }
 }

@@ -38,8 +38,7 @@ export function podBackends(owner: Owner, cluster: Cluster, hasStickyClients: bo
     };
     return (port): Backend => {
       const metadata = podPoolMetadata(owner, service, family, port);
-      const pool = pools.get(metadata.name) ?? { metadata, backendPool: specFor(port) };
-      pools.set(metadata.name, pool);
+      const pool = pools.getOrInsertComputed(metadata.name, () => ({ metadata, backendPool: specFor(port) }));
       return { pool, backendPort: port.targetPort ?? port.port };
     };
   };

@@ -1,21 +1,8 @@
-/** Maps whose entries are made when they are first needed. */
-
-/** A `Map` or a `WeakMap`. */
-interface AnyMap<Key, Value> {
-  get(key: Key): Value | undefined;
-  set(key: Key, value: Value): unknown;
-}
-
-/** Returns the value of `key`, after storing the result of `create` if there is none. */
-export function entryOf<Key, Value>(map: AnyMap<Key, Value>, key: Key, create: () => NoInfer<Value>): Value {
-  let value = map.get(key);
-  if (value === undefined) map.set(key, (value = create()));
-  return value;
-}
+/** Maps of sets, which hold no empty set. */
 
 /** Adds `member` to the set of `key`. */
 export function addMember<Key, Member>(map: Map<Key, Set<Member>>, key: Key, member: Member): void {
-  entryOf(map, key, () => new Set()).add(member);
+  map.getOrInsertComputed(key, () => new Set()).add(member);
 }
 
 /** Deletes `member` from the set of `key`, and the set if it is then empty. */

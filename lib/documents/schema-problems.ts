@@ -1,6 +1,5 @@
 /** Converts zod's issues about a parsed document to problems, each with its field path. */
 import type { z } from "zod";
-import { entryOf } from "../core/maps.js";
 import { nearest } from "../core/nearest.js";
 import { fieldNames } from "./schema-fields.js";
 import { formatPath, type Problem, unknownField } from "../objects/problems.js";
@@ -76,7 +75,7 @@ function placeOf(value: unknown, keys: readonly PropertyKey[]): readonly number[
 const knownPositions = new WeakMap<object, ReadonlyMap<string, number>>();
 
 function positionsIn(mapping: object): ReadonlyMap<string, number> {
-  return entryOf(knownPositions, mapping, () => new Map(Object.keys(mapping).map((key, at) => [key, at])));
+  return knownPositions.getOrInsertComputed(mapping, () => new Map(Object.keys(mapping).map((key, at) => [key, at])));
 }
 
 function comparePlaces(a: readonly number[], b: readonly number[]): number {

@@ -166,8 +166,7 @@ const parsed = new WeakMap<AddressPoolSpec, readonly AddressRange[]>();
 
 /** Returns the pool's valid ranges in order, optionally only those of one `family`. */
 export function rangesOf(pool: AddressPoolSpec, family?: AddressFamily): readonly AddressRange[] {
-  const ranges = parsed.get(pool) ?? pool.addresses.flatMap((written) => parseRange(written) ?? []);
-  parsed.set(pool, ranges);
+  const ranges = parsed.getOrInsertComputed(pool, () => pool.addresses.flatMap((written) => parseRange(written) ?? []));
   return family === undefined ? ranges : ranges.filter((one) => familyOfRange(one) === family);
 }
 

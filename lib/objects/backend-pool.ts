@@ -2,7 +2,6 @@
 import { LEVEL_OF } from "../core/feature-level.js";
 import { LEASE_MAX_MS, LEASE_MS } from "../core/lease-time.js";
 import { IDENTITY_LENGTH_MAX, BACKEND_TEXT } from "../core/backend.js";
-import { entryOf } from "../core/maps.js";
 import type { Definition, LaterPart, ShownStatus } from "./definition.js";
 import {
   address,
@@ -254,7 +253,7 @@ const agentlessOf = new WeakMap<BackendPoolSpec, readonly PoolMember[]>();
 
 /** Cached, because it is needed for every rule that names the pool. */
 export function agentlessMembers(pool: BackendPoolSpec): readonly PoolMember[] {
-  return entryOf(agentlessOf, pool, () => pool.members.filter(({ agentless }) => agentless));
+  return agentlessOf.getOrInsertComputed(pool, () => pool.members.filter(({ agentless }) => agentless));
 }
 
 /** Number of members for which hash tables and guaranteed SNAT ports are sized. */

@@ -28,8 +28,7 @@ export class AuditShares {
   /** Inserts a change in log order, because changes that fill a gap arrive late. Returns false for a duplicate. */
   add({ actor, tenant, index, position }: Change): boolean {
     const name = `${actor.startsWith("tenant/") ? "by" : "to"} ${tenant}`;
-    const account = this.#accounts.get(name) ?? { indexes: [], positions: [] };
-    this.#accounts.set(name, account);
+    const account = this.#accounts.getOrInsertComputed(name, () => ({ indexes: [], positions: [] }));
     const at = countThrough(account, { index, position });
     if (account.indexes[at - 1] === index && account.positions[at - 1] === position) return false;
     account.indexes.splice(at, 0, index);

@@ -4,7 +4,6 @@
  */
 import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
-import { entryOf } from "../../lib/core/maps.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import type { ananta } from "../../proto/gen/wire.js";
@@ -197,7 +196,8 @@ export class ReceiverSession<In, Item extends MuxItem | HostItem> {
 /** Messages of updates. Several streams may send the same one, which is then encoded once. */
 const messages = new WeakMap<WireUpdate, ToReceiver>();
 
-const messageOf = (projection: WireUpdate): ToReceiver => entryOf(messages, projection, () => ({ projection }));
+const messageOf = (projection: WireUpdate): ToReceiver =>
+  messages.getOrInsertComputed(projection, () => ({ projection }));
 
 /** The open sessions of one kind of receiver. */
 export class OpenSessions<Session extends { readonly receiver: { end(error: AnantaError): void } }> {

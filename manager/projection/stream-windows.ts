@@ -15,7 +15,6 @@
  *      the number of open requests would not limit their rate.
  * (W5) A window at its initial size without requests has no state.
  */
-import { entryOf } from "../../lib/core/maps.js";
 import type { Clock, Timer } from "../../lib/runtime/env.js";
 import type { TenantLoad, TenantTurns, TurnTaker } from "./tenant-turns.js";
 
@@ -77,7 +76,7 @@ export class StreamWindows<Request> {
   }
 
   #windowOf(tenant: string): TenantWindow<Request> {
-    return entryOf(this.#windows, tenant, () => new TenantWindow(this.#context, tenant));
+    return this.#windows.getOrInsertComputed(tenant, () => new TenantWindow(this.#context, tenant));
   }
 }
 

@@ -42,8 +42,7 @@ export class RangeReclaim {
     for (const vip of this.#vacantSince.keys()) if (!stranded.has(vip)) this.#vacantSince.delete(vip);
     if (!state.isWhole) return; // a partly applied entry, beyond `appliedIndex`, may have deleted a VIP
     const vips = [...stranded].flatMap(([vip, owners]) => {
-      const since = this.#vacantSince.get(vip) ?? state.appliedIndex;
-      this.#vacantSince.set(vip, since);
+      const since = this.#vacantSince.getOrInsertComputed(vip, () => state.appliedIndex);
       const hosts = owners.filter((host) => hostIndex(host) >= since);
       return hosts.length === 0 ? [] : { vip, hosts };
     });

@@ -9,7 +9,6 @@
  * leader begins with full ones.
  */
 import type { DipId } from "../../lib/core/brands.js";
-import { entryOf } from "../../lib/core/maps.js";
 
 export interface BucketRate {
   /** Sustained rate in requests per second; 0: no limit. */
@@ -96,7 +95,7 @@ export class RequestBuckets {
 /** Returns the bucket with its present tokens; null: no limit. */
 function filled<Key>(buckets: Map<Key, Bucket>, key: Key, rate: BucketRate, nowMs: number): Bucket | null {
   if (rate.perSecond === 0) return null;
-  const bucket = entryOf(buckets, key, () => ({ tokens: rate.burst, atMs: nowMs, rate }));
+  const bucket = buckets.getOrInsertComputed(key, () => ({ tokens: rate.burst, atMs: nowMs, rate }));
   fill(bucket, nowMs);
   bucket.rate = rate; // a tenant's weight may have changed
   return bucket;

@@ -10,7 +10,7 @@
  */
 import { familyOf } from "../../lib/core/address.js";
 import type { HostId, IpAddress, LogIndex, PoolId } from "../../lib/core/brands.js";
-import { addMember, entryOf } from "../../lib/core/maps.js";
+import { addMember } from "../../lib/core/maps.js";
 import { HOST_LAYOUT } from "../../lib/dataplane/layouts.js";
 import { agentlessMembers, type BackendPoolSpec } from "../../lib/objects/backend-pool.js";
 import { carrierRefusal, serverAddresses } from "./agentless-addresses.js";
@@ -56,7 +56,7 @@ export function chosenHosts(
   const [first] = agentlessMembers(spec);
   if (first === undefined) return [];
   const key = `${tenant} ${familyOf(first.dip)}`;
-  const able = entryOf(known, key, () => ableHosts(state, tenant, first.dip));
+  const able = known.getOrInsertComputed(key, () => ableHosts(state, tenant, first.dip));
   const { carriers = [] } = spec;
   return carriers.length > 0 ? able.filter(({ name }) => carriers.includes(name)) : able.slice(0, AUTOMATIC_CARRIERS);
 }
@@ -106,7 +106,7 @@ function wantedPools(state: State): ReadonlyMap<DipRecord, ReadonlyMap<HostId, R
       for (const member of agentlessMembers(spec)) {
         if (carrierRefusal(state, tenant, member.dip, servers) !== null) continue;
         const dip = memberDip(poolId, member, state.dips.getOrCreate(tenant, member.dip));
-        const byHost = entryOf(wanted, dip, () => new Map());
+        const byHost = wanted.getOrInsertComputed(dip, () => new Map());
         for (const { hostId, server } of hosts)
           if (!server?.addresses.includes(member.dip)) addMember(byHost, hostId, poolId);
       }

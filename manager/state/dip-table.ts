@@ -9,7 +9,7 @@
 import { familyOf } from "../../lib/core/address.js";
 import { assert } from "../../lib/core/assert.js";
 import type { DipId, HostId, IpAddress, PoolId, Port } from "../../lib/core/brands.js";
-import { addMember, deleteMember, entryOf } from "../../lib/core/maps.js";
+import { addMember, deleteMember } from "../../lib/core/maps.js";
 import { given } from "../../lib/core/present.js";
 import { BeforeImages } from "./snapshot/before-images.js";
 import { IdTable } from "./id-table.js";
@@ -117,7 +117,7 @@ export class DipTable {
     };
     this.#records.put(dipId, record);
     this.#byKey.set(keyOf(tenant, address), record);
-    entryOf(this.#byAddress, address, () => []).push(record);
+    this.#byAddress.getOrInsertComputed(address, () => []).push(record);
     return record;
   }
 

@@ -9,7 +9,7 @@
  * Then the record is removed.
  */
 import type { DipId, PoolId, Port } from "../../lib/core/brands.js";
-import { addMember, deleteMember, entryOf } from "../../lib/core/maps.js";
+import { addMember, deleteMember } from "../../lib/core/maps.js";
 import { byNumber } from "./order.js";
 
 /**
@@ -65,7 +65,7 @@ export class DrainTable {
   put(drain: Drain): void {
     const { poolId, dipId } = drain;
     this.remove(poolId, dipId);
-    entryOf(this.#byPool, poolId, () => new Map()).set(dipId, drain);
+    this.#byPool.getOrInsertComputed(poolId, () => new Map()).set(dipId, drain);
     if (drain.leftPort !== null) {
       this.#left += 1;
       addMember(this.#leftBy, dipId, poolId);

@@ -92,8 +92,7 @@ export class Generations {
 
   /** Adds a generation as the newest one of its tenant. */
   put(generation: EarlierGeneration): void {
-    const account = this.#accounts.get(generation.tenant) ?? { characters: 0, kept: new Map() };
-    this.#accounts.set(generation.tenant, account);
+    const account = this.#accounts.getOrInsertComputed(generation.tenant, () => ({ characters: 0, kept: new Map() }));
     account.kept.set(generation.key, generation);
     account.characters += sizeOf(generation);
     this.#characters += sizeOf(generation);

@@ -2,7 +2,6 @@
 import type { IpAddress, PoolId } from "../../lib/core/brands.js";
 import { isEqual } from "../../lib/core/equal.js";
 import { groupBy } from "../../lib/core/group-by.js";
-import { entryOf } from "../../lib/core/maps.js";
 import { agentlessMembers, type BackendPoolSpec, type PoolMember } from "../../lib/objects/backend-pool.js";
 import { type DipRecord, type DipTable, portDipKey } from "./dip-table.js";
 import type { Dip, PoolObject } from "./objects.js";
@@ -52,7 +51,7 @@ export const hasBackend = (spec: BackendPoolSpec, backend: Dip): boolean =>
 
 function membersAt(spec: BackendPoolSpec, address: IpAddress): readonly PoolMember[] {
   if (spec.members.length <= SEARCHED_MAX) return spec.members.filter(({ dip }) => dip === address);
-  return entryOf(indexes, spec, () => groupBy(spec.members, ({ dip }) => dip)).get(address) ?? [];
+  return indexes.getOrInsertComputed(spec, () => groupBy(spec.members, ({ dip }) => dip)).get(address) ?? [];
 }
 
 /** Addresses whose members differ among the versions of `before` and `after`; null: other fields differ, too. */

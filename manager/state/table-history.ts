@@ -9,7 +9,7 @@
  * which the owners of a slot last owned it stays the same.
  */
 import type { DipId, PoolId } from "../../lib/core/brands.js";
-import { addMember, deleteMember, entryOf } from "../../lib/core/maps.js";
+import { addMember, deleteMember } from "../../lib/core/maps.js";
 import type { TableMember } from "../../lib/dataplane/host-items.js";
 
 /**
@@ -105,7 +105,7 @@ export class TableHistory {
   #replace(pool: PoolTables): void {
     const { poolId } = pool;
     const left = new Set(this.tablesOf(poolId).map(({ members }) => members));
-    const owners = entryOf(this.#ownersByPool, poolId, () => new Map<DipId, number>());
+    const owners = this.#ownersByPool.getOrInsertComputed(poolId, () => new Map<DipId, number>());
     this.#pools.set(poolId, pool);
     for (const { members } of pool.tables) if (!left.delete(members)) this.#count(poolId, owners, members);
     for (const members of left) this.#discount(poolId, owners, members);

@@ -18,7 +18,6 @@
  * causes few messages, and their rate is limited, so sending them may allocate memory.
  */
 import { assert } from "../../lib/core/assert.js";
-import { entryOf } from "../../lib/core/maps.js";
 import { PacketBatch } from "../../lib/dataplane/packet-batch.js";
 import {
   FASTPATH_ADDRESS,
@@ -297,7 +296,7 @@ export class Fastpath {
       this.#keys.clear();
     }
     if (master === null) return null;
-    return entryOf(this.#keys, hostId, () => fastpathHostKey(master, hostId));
+    return this.#keys.getOrInsertComputed(hostId, () => fastpathHostKey(master, hostId));
   }
 
   #locator(dipSlot: number): AddressWords {

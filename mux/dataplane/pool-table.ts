@@ -4,7 +4,6 @@
  * look-up per packet.
  */
 import type { PoolId } from "../../lib/core/brands.js";
-import { entryOf } from "../../lib/core/maps.js";
 import { buildMaglevTable, maglevSize } from "../../lib/dataplane/maglev.js";
 import {
   MEMBER_DOWN,
@@ -147,6 +146,6 @@ export class PoolTable {
 
   /** Returns the pool's object, and creates it if necessary. */
   #ref(poolId: PoolId): Pool {
-    return entryOf(this.#pools, poolId, () => new Pool(poolId));
+    return this.#pools.getOrInsertComputed(poolId, () => new Pool(poolId));
   }
 }

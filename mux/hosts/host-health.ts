@@ -141,8 +141,7 @@ export class HostHealthCollector {
 
   /** Stores a report. Without Managers, the last verdict holds until a restarted agent's first health check. */
   #put(hostId: number, heard: Report): void {
-    const reports = this.#reports.get(hostId) ?? new Map<string, Report>();
-    this.#reports.set(hostId, reports);
+    const reports = this.#reports.getOrInsertComputed(hostId, () => new Map<string, Report>());
     const key = memberKey(heard.poolId, heard.dipId);
     const before = reports.get(key);
     if (before === undefined && reports.size >= REPORTS_MAX) return;

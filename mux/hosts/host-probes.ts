@@ -364,8 +364,7 @@ export class HostProbes {
       found.size !== this.#hosts.size || [...found.keys()].some((hostId) => !this.#hosts.has(hostId));
     for (const hostId of this.#hosts.keys()) if (!found.has(hostId)) this.#hosts.delete(hostId);
     for (const [hostId, locators] of found) {
-      const host = this.#hosts.get(hostId) ?? new ProbedHost(hostId);
-      this.#hosts.set(hostId, host);
+      const host = this.#hosts.getOrInsertComputed(hostId, () => new ProbedHost(hostId));
       host.locators = locators;
     }
   }

@@ -8,7 +8,6 @@
  */
 import { endpointText } from "../../lib/core/address.js";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
-import { entryOf } from "../../lib/core/maps.js";
 import type { TcpApplication, TcpHandle, UdpApplication } from "./endpoint.js";
 
 export interface Answer {
@@ -53,7 +52,7 @@ export class IdentityServer implements TcpApplication {
   readonly #readers = new Map<TcpHandle, LineReader>();
 
   received(connection: TcpHandle, payload: Uint8Array): void {
-    const requests = entryOf(this.#readers, connection, () => new LineReader()).push(payload);
+    const requests = this.#readers.getOrInsertComputed(connection, () => new LineReader()).push(payload);
     if (requests === null) {
       connection.abort();
       return;

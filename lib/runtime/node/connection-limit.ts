@@ -109,8 +109,7 @@ class Room {
 
   enter(connection: Accepted): void {
     if (this.#size >= this.#sizeMax) this.#closeOne(); // (L1)
-    const own = this.#byAddress.get(connection.address) ?? new Set();
-    this.#byAddress.set(connection.address, own);
+    const own = this.#byAddress.getOrInsertComputed(connection.address, () => new Set());
     this.#bySize[own.size - 1]?.delete(own);
     (this.#bySize[own.size] ??= new Set()).add(own);
     own.add(connection);

@@ -4,7 +4,6 @@
  */
 import type { DipId } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { addCounts, type Counts, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { busiestFirst, TRAFFIC_WINDOW_MS_MAX } from "../../../lib/control/traffic-order.js";
 import type { ananta } from "../../../proto/gen/wire.js";
@@ -130,7 +129,7 @@ class Report {
         const service = this.#scope.services.get(serviceKey(flows.vipId, flows.outbound));
         if (service === undefined) continue; // the VIP was deleted, or was not asked for
         const rows = sums.get(service)!; // `sums` has every service
-        entryOf(rows, keyOf(flows), () => new Row(service)).add(flows, traffic.sinceMs);
+        rows.getOrInsertComputed(keyOf(flows), () => new Row(service)).add(flows, traffic.sinceMs);
       }
     return sums;
   }

@@ -95,8 +95,7 @@ export function* findingScope(state: StateMachine, selection: TrafficSelection):
       if (pool !== null && names.length === 0) continue;
       const ofNat = isOutbound ? [] : vip.spec.inboundNat.map((nat) => nat.pool);
       const key = [isOutbound, ...ofNat, "of", vip.ref.tenant, ...names].join(" ");
-      const members = known.get(key) ?? membersOf(state, vip.ref.tenant, names, isOutbound, ofNat);
-      known.set(key, members);
+      const members = known.getOrInsertComputed(key, () => membersOf(state, vip.ref.tenant, names, isOutbound, ofNat));
       const isConfigured = names.length > 0 || (!isOutbound && vip.spec.outbound === null);
       services.set(serviceKey(vip.vipId, isOutbound), { vip, isOutbound, members, isConfigured });
     }

@@ -5,7 +5,6 @@
  * longer than the followers wait for a heartbeat.
  */
 import type { DipId, HostId } from "../../../lib/core/brands.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { addCounts, type Counts, countsOf, noCounts } from "../../../lib/dataplane/traffic-counts.js";
 import { BoundedSeries, type Series } from "../../bounded-series.js";
 import { inSlices, resultInSlices } from "../../slices.js";
@@ -177,8 +176,8 @@ function add(sum: Flows, { open, counts }: Flows): void {
 }
 
 function flowsIn(all: ByMember, service: number, dipId: DipId): Flows {
-  const members = entryOf(all, service, () => new Map());
-  return entryOf(members, dipId, noFlows);
+  const members = all.getOrInsertComputed(service, () => new Map());
+  return members.getOrInsertComputed(dipId, noFlows);
 }
 
 /** Increase of a counter that may have begun again at 0. */

@@ -9,7 +9,6 @@ import { crc32 } from "node:zlib";
 import { assertNever } from "../../../lib/core/assert.js";
 import type { LogIndex, NodeId, Term } from "../../../lib/core/brands.js";
 import { AnantaError } from "../../../lib/core/errors.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { given } from "../../../lib/core/present.js";
 import { ananta } from "../../../proto/gen/wire.js";
 import { decodeMembership, encodeMembership } from "../core/membership-codec.js";
@@ -24,7 +23,7 @@ export type WireFrame = ananta.raft.v1.Frame;
 const remembered = new WeakMap<PeerMessage, Uint8Array>(); // (C1)
 
 export const encodeMessage = (message: PeerMessage): Uint8Array =>
-  entryOf(remembered, message, () => wire.Frame.encode(toWire(message)).finish());
+  remembered.getOrInsertComputed(message, () => wire.Frame.encode(toWire(message)).finish());
 
 const age = (ticks: number | null): number => (ticks === null ? 0 : ticks + 1);
 

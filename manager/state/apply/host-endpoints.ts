@@ -71,8 +71,7 @@ function changedPools(request: ObjectRequest): Iterable<PoolChange> {
   const changes = new Map<string, PoolChange>();
   const changeOf = (tenant: string, name: string, last: CheckedObject): PoolChange => {
     const key = `${tenant}/${name}`;
-    const change = changes.get(key) ?? { tenant, name, wanted: null, rules: 0, nat: 0, last };
-    changes.set(key, change);
+    const change = changes.getOrInsertComputed(key, () => ({ tenant, name, wanted: null, rules: 0, nat: 0, last }));
     change.last = last;
     return change;
   };

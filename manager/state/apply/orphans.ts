@@ -5,7 +5,6 @@
  */
 import type { DipId, HostId, IpAddress } from "../../../lib/core/brands.js";
 import { LEVEL_OF } from "../../../lib/core/feature-level.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import * as field from "../commands/command-fields.js";
 import { defineCommand } from "../commands/command-table.js";
 import type { DipRecord } from "../dip-table.js";
@@ -29,7 +28,7 @@ export function heldByDip(state: State, heldRanges: readonly HeldRange[], declar
     const record = state.dips.find(tenant, dip);
     if (record === null || !declaring.has(record.dipId)) continue;
     const key = heldKey(record.dipId, vip, protocol);
-    entryOf(held, key, () => new Uint8Array(END_RANGE)).fill(1, range, range + count);
+    held.getOrInsertComputed(key, () => new Uint8Array(END_RANGE)).fill(1, range, range + count);
   }
   return held;
 }

@@ -1,7 +1,6 @@
 /** Validates a BackendPool; see `object-checks`. */
 import { type AddressFamily, familyOf } from "../../../lib/core/address.js";
 import type { IpAddress } from "../../../lib/core/brands.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import {
   type BackendPoolSpec,
   FIXED_MEMBERS_MAX,
@@ -125,7 +124,7 @@ const firstOfFamily = new WeakMap<BackendPoolSpec, ReadonlyMap<AddressFamily, Ip
 /** First member of another family, or null. Cached, because it is needed for every rule that names the pool. */
 export function memberOfOtherFamily(spec: BackendPoolSpec, family: AddressFamily): IpAddress | null {
   const find = () => new Map([...spec.members].reverse().map(({ dip }) => [familyOf(dip), dip]));
-  const first = entryOf(firstOfFamily, spec, find);
+  const first = firstOfFamily.getOrInsertComputed(spec, find);
   for (const [other, dip] of first) if (other !== family) return dip;
   return null;
 }

@@ -349,8 +349,7 @@ function overlap(blocks: readonly RangeBlock[]): boolean {
   const taken = new Map<string, Uint8Array>();
   for (const { vip, protocol, range, count } of blocks) {
     const key = `${vip}/${protocol}`;
-    const marks = taken.get(key) ?? new Uint8Array(END_RANGE);
-    taken.set(key, marks);
+    const marks = taken.getOrInsertComputed(key, () => new Uint8Array(END_RANGE));
     if (marks.subarray(range, range + count).includes(1)) return true;
     marks.fill(1, range, range + count);
   }

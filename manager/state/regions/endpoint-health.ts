@@ -8,7 +8,6 @@
  * (E2) The first result counts at once. An endpoint without a record has not been checked yet.
  */
 import * as field from "../commands/command-fields.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { byText } from "../order.js";
 import type { GlobalEndpointSpec } from "../../../lib/objects/global-endpoint.js";
 
@@ -83,7 +82,7 @@ export class EndpointHealthTable {
   }
 
   put(tenant: string, name: string, endpoint: string, health: EndpointHealth): void {
-    entryOf(this.#records, `${tenant}/${name}`, () => new Map()).set(endpoint, health);
+    this.#records.getOrInsertComputed(`${tenant}/${name}`, () => new Map()).set(endpoint, health);
     this.revision += 1;
   }
 

@@ -50,8 +50,7 @@ export function lentPorts(state: State, spec: VipSpec, most: number): LentPorts 
       if (!space.isLent(range)) continue;
       count++;
       if (first.length >= most) continue;
-      const ends = restEnds.get(space) ?? restEndsOf(space);
-      restEnds.set(space, ends);
+      const ends = restEnds.getOrInsertComputed(space, () => restEndsOf(space));
       const port = Math.max(ports.first, range * PORTS_PER_RANGE);
       first.push(describe(state, space, range, { rule, protocol, port, freeAtMs: ends.get(range) ?? null }));
     }

@@ -5,7 +5,6 @@
  */
 import type { DipId, IpAddress, VipId } from "../../../lib/core/brands.js";
 import { groupKey } from "../../../lib/core/destinations.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { type DipRecord, type DipTable, poolsNaming } from "../dip-table.js";
 import type { VipOutbound } from "../../../lib/objects/vip.js";
 import { PORTS_PER_RANGE } from "./port-ranges.js";
@@ -43,7 +42,7 @@ type OutboundExtras = VipOutbound & { readonly minPorts?: number; readonly selec
 const keys = new WeakMap<VipOutbound, string>();
 
 function keyOf(outbound: VipOutbound): string {
-  return entryOf(keys, outbound, () => groupKey(outbound));
+  return keys.getOrInsertComputed(outbound, () => groupKey(outbound));
 }
 
 export class OutboundIndex {

@@ -12,7 +12,6 @@
  * time (`claims`).
  */
 import type { DipId, IpAddress } from "../../../lib/core/brands.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { byNumber, bySpace } from "../order.js";
 import type { SnatProtocol } from "./port-ranges.js";
 import type { PortSpace } from "./port-space.js";
@@ -49,7 +48,7 @@ export class Recalls {
   }
 
   put(recall: Recall): void {
-    entryOf(this.#ofDips, recall.dip, () => new Map()).set(name(recall, recall.range), recall);
+    this.#ofDips.getOrInsertComputed(recall.dip, () => new Map()).set(name(recall, recall.range), recall);
     this.#touched.add(recall.dip);
   }
 
@@ -82,7 +81,7 @@ export class Recalls {
 
   /** Restores a recall from a snapshot. */
   putSurplus(space: PortSpace, recall: SurplusRecall): void {
-    entryOf(this.#surplus, space, () => new Map()).set(recall.dip, recall);
+    this.#surplus.getOrInsertComputed(space, () => new Map()).set(recall.dip, recall);
     this.#touched.add(recall.dip);
   }
 

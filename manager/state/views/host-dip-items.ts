@@ -10,7 +10,6 @@ import type {
   HostRecallItem,
 } from "../../../lib/dataplane/host-items.js";
 import { groupBy } from "../../../lib/core/group-by.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import { given } from "../../../lib/core/present.js";
 import { isRange, lastPortOf, portsWithout } from "../../../lib/core/rule-ports.js";
 import { PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
@@ -172,7 +171,7 @@ function recallItems({ objects, snat }: ItemSources, dip: DipRecord): readonly H
     // cannot happen: only the rules of an existing VIP need ranges, and DIPs wait only for ports of one
     if (object === null) return null;
     const item = { vip, protocol, vipId: object.vipId };
-    return entryOf(rows, `${vip}/${protocol}`, () => ({ item, ranges: [], surplus: 0 }));
+    return rows.getOrInsertComputed(`${vip}/${protocol}`, () => ({ item, ranges: [], surplus: 0 }));
   };
   for (const recall of snat.recalls.ofDip(dip.dipId)) rowOf(recall)?.ranges.push(recall.range);
   for (const recall of snat.recalls.surplusOfDip(dip.dipId)) {

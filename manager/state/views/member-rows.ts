@@ -4,7 +4,6 @@
  * stored once, for all members, and become items of a DIP when they are read.
  */
 import type { DipId } from "../../../lib/core/brands.js";
-import { entryOf } from "../../../lib/core/maps.js";
 import type {
   HostEndpointItem,
   HostItem,
@@ -70,8 +69,8 @@ export class MemberRows {
     variant: number | string,
     create: () => readonly MemberRow[],
   ): readonly MemberRow[] {
-    const lists = entryOf(this.#byVersion, version, () => new Map());
-    const variants = entryOf(lists, name, () => []);
+    const lists = this.#byVersion.getOrInsertComputed(version, () => new Map());
+    const variants = lists.getOrInsertComputed(name, () => []);
     for (const known of variants) if (known.variant === variant) return known.rows;
     if (variants.length === VARIANTS_MAX) variants.shift();
     const rows = create();

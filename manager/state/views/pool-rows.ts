@@ -10,7 +10,7 @@
  * between are merged.
  */
 import type { HostId, PoolId } from "../../../lib/core/brands.js";
-import { addMember, deleteMember, entryOf } from "../../../lib/core/maps.js";
+import { addMember, deleteMember } from "../../../lib/core/maps.js";
 import { type Digest, EMPTY_DIGEST, xorDigests } from "../../../lib/dataplane/digest.js";
 import { type HostChange, type HostItem, hostItemKey } from "../../../lib/dataplane/host-items.js";
 import { View } from "./view.js";
@@ -86,7 +86,7 @@ export class PoolRows {
   }
 
   #addChanges(host: HostId, changes: readonly HostChange[]): void {
-    entryOf(this.#changes, host, () => []).push(changes);
+    this.#changes.getOrInsertComputed(host, () => []).push(changes);
   }
 }
 
