@@ -108,6 +108,7 @@ export default defineConfig({
     globalSetup: "scripts/vitest-setup.mjs",
     pool: "forks", // classic-level is a native addon: worker threads would share it
     maxWorkers: 2,
+    sharedViteServer: false, // its cache would mix the projects that let Node load the product with the others
     testTimeout: LIMIT_MS,
     hookTimeout: LIMIT_MS,
     env: { ANANTA_TEST_SEED: seed },
