@@ -76,6 +76,8 @@ export class Handshakes {
     const flows = this.#flows;
     const generation = this.#members.generation(member, PROTOCOL_TCP);
     const isValid = this.isValid(entry);
+    const former = flows.successorOf(entry, header);
+    const oldGoesOn = former !== NOT_FOUND && flows.isn(former) === sequence && flows.has(former, OLD_GOES_ON);
     flows.dropSuccessor(entry, header);
     if (isValid && flows.member(entry) === member) {
       // A SYN neither makes the flow trusted nor extends its lifetime.
@@ -90,6 +92,7 @@ export class Handshakes {
       if (this.#isCopy(entry, sequence) && flows.has(entry, HAS_OPENED)) return NOT_FOUND; // (H1)
       const successor = flows.insertSuccessor(entry, header, member, generation, now);
       if (successor !== NOT_FOUND) flows.setIsn(successor, sequence);
+      if (successor !== NOT_FOUND && oldGoesOn) flows.mark(successor, OLD_GOES_ON);
       // Without room for a successor, the SYN replaces the old connection only if the client has closed it.
       if (successor !== NOT_FOUND || !flows.has(entry, CLOSED)) return NOT_FOUND;
     }

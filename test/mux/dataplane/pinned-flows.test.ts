@@ -223,6 +223,7 @@ describe("a connection that the MUX has seen begin", () => {
     bench.change(upsert(poolItem(...equalMembers(other))));
     bench.send(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 9_000_000 }));
     if (goesOn) segmentTo(80);
+    bench.send(tcp(CLIENT, `${VIP}:80`, "S", { sequence: 9_000_000 })); // a copy changes nothing
     bench.elapse(1_000);
     bench.send(message(first)); // renews the entry, but is no segment
     bench.send(message(other));
