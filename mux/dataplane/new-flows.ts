@@ -39,6 +39,7 @@ export class NewFlows {
 
   readonly #begin = (words: Int32Array, at: number): void => {
     const entry = this.#find(words, at);
+    if (entry !== NOT_FOUND && this.#isOfFormerConnection(entry, words, at)) return;
     if (words[at + NEW_FLOW.is_end] === 1) {
       if (entry !== NOT_FOUND) this.#flows.mark(entry, CLOSED);
       return;
@@ -104,6 +105,15 @@ export class NewFlows {
     const [vipId, ports] = [words[at + NEW_FLOW.id + ID.vip_id]!, words[at + NEW_FLOW.id + ID.ports]!];
     const tableHash = this.#flows.index.tableHashOf(this.#header, vipId, ports, this.#header.protocol);
     return this.#kernel.pending.hasLeft(tableHash, words[at + NEW_FLOW.binding + BINDING.member]!);
+  }
+
+  /** True if a newer connection is open in `entry`. Each CPU has its own ring, so its records may have come first. */
+  #isOfFormerConnection(entry: number, words: Int32Array, at: number): boolean {
+    const { loads, members, synCache } = this.#tables;
+    const member = this.#flows.member(entry);
+    if (!loads.countsPool(members.poolId(member))) return false; // the SYN cache may have an outdated record
+    const isn = synCache.openIsn(this.#flows.index.tableHashAt(entry), member);
+    return isn !== null && (words[at + NEW_FLOW.is_end] === 1 || words[at + NEW_FLOW.isn] !== isn);
   }
 
   /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */

@@ -32,10 +32,11 @@ export class KernelBench extends MuxBench {
   constructor(
     locator: (dipId: number) => string = (dipId) => `10.0.0.${dipId}`,
     changes: Partial<MuxLayout> = SMALL_LAYOUT,
+    queueCount = 1,
   ) {
     const layout = { ...MUX_LAYOUT, ...changes };
     const own = { address: MUX_ADDRESS as IpAddress, addressIpv6: MUX_IPV6 };
-    const program = new MuxProgram({ ...own, queueCount: 1, largest: largestSizes(layout) });
+    const program = new MuxProgram({ ...own, queueCount, largest: largestSizes(layout) });
     const dips = [1, 2, 3, 4].map((dipId) => dipItem(dipId, locator(dipId)));
     const items = [
       ...SITE.filter(({ kind }) => kind !== "dip"),

@@ -52,6 +52,14 @@ export class SynCache {
     return isCopy ? this.#words[at + RECORD.member]! : NOT_FOUND;
   }
 
+  /** Returns the ISN of the flow's connection if that is open at `member`, else null. */
+  openIsn(tableHash: number, member: number): number | null {
+    const words = this.#words;
+    const at = this.#find(tableHash);
+    const isOpen = at !== NOT_FOUND && words[at + RECORD.stage] === OPEN && words[at + RECORD.member] === member;
+    return isOpen ? words[at + RECORD.sequence]! : null;
+  }
+
   /** True if the record for this table hash has the half-open rival of another flow. */
   hasOtherRival(tableHash: number): boolean {
     const words = this.#words;
