@@ -7,25 +7,38 @@ import { connect, createServer, type Server } from "node:net";
 import { AnantaError } from "../core/errors.js";
 
 const ANSWER_MS = 1_000;
+const SUN_PATH_BYTES = 108;
+
+/** Returns both addresses of an abstract socket. Node.js 20, on which older releases run, pads the name with zeros. */
+export const socketPaths = (name: string) => [`\0${name}`, `\0${name}`.padEnd(SUN_PATH_BYTES, "\0")] as const;
 
 /**
  * Takes the lock of a role such as "ananta-mux", and returns a function that releases it. Rejects with
  * FAILED_PRECONDITION, and names the process, if another process holds the lock.
  */
 export async function claimServer(role: string): Promise<() => void> {
-  const server = await listen(`\0${role}`);
-  if (server !== null) return () => void server.close();
-  const pid = await holderOf(role);
-  throw new AnantaError(
-    "FAILED_PRECONDITION",
-    `${role} is running already on this server${pid === null ? "" : `, as process ${pid}`}; stop it first`,
-  );
+  const servers: Server[] = [];
+  const release = (): void => servers.forEach((server) => server.close());
+  for (const path of socketPaths(role)) {
+    const server = await listen(path);
+    if (server === null) {
+      release();
+      const pid = await holderOf(path);
+      const holder = pid === null ? "" : `, as process ${pid}`;
+      throw new AnantaError("FAILED_PRECONDITION", `${role} is running already on this server${holder}; stop it first`);
+    }
+    servers.push(server);
+  }
+  return release;
 }
 
 /** Returns true if a process of this role runs. It does not take the lock, so it cannot block a start. */
-export function isRunning(role: string): Promise<boolean> {
+export const isRunning = async (role: string): Promise<boolean> =>
+  (await Promise.all(socketPaths(role).map(isHeld))).includes(true);
+
+function isHeld(path: string): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect(`\0${role}`, () => {
+    const socket = connect(path, () => {
       socket.destroy();
       resolve(true);
     });
@@ -51,9 +64,9 @@ function listen(path: string): Promise<Server | null> {
   });
 }
 
-function holderOf(role: string): Promise<string | null> {
+function holderOf(path: string): Promise<string | null> {
   return new Promise((resolve) => {
-    const socket = connect(`\0${role}`);
+    const socket = connect(path);
     let text = "";
     const finish = (): void => {
       socket.destroy();

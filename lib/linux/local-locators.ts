@@ -7,16 +7,17 @@
  */
 import { readFileSync } from "node:fs";
 import { mkdir, writeFile } from "node:fs/promises";
-import { connect, createServer, type Socket } from "node:net";
+import { connect, createServer, type Server, type Socket } from "node:net";
 import { dirname } from "node:path";
 import { z } from "zod";
 import type { IpAddress } from "../core/brands.js";
 import { orNull } from "../core/errors.js";
 import { ipAddress } from "../settings/setting-parts.js";
 import { serverBootId } from "./boot-id.js";
+import { socketPaths } from "./instance.js";
 import { getsockopt } from "./system.js";
 
-const SOCKET = "\0ananta-locators";
+const PATHS = socketPaths("ananta-locators");
 /** Delay in ms between attempts to connect or to listen. */
 const RETRY_MS = 250;
 /** Maximum length of a line. 1,024 IPv6 locators need a sixth of it. */
@@ -34,15 +35,9 @@ const message = z.object({ interface: z.string(), locators: z.array(ipAddress) }
 /** The agent's side of the socket. It does not keep the event loop alive. */
 export class LocatorPublisher {
   readonly #clients = new Set<Socket>();
-  readonly #server = createServer((client) => this.#accept(client)).unref();
+  readonly #servers = PATHS.map((path) => this.#listen(path));
   #line = "";
-  #retry: NodeJS.Timeout | undefined;
-
-  constructor() {
-    const listen = (): void => void this.#server.listen(SOCKET);
-    this.#server.on("error", () => (this.#retry = setTimeout(listen, RETRY_MS).unref())); // the old agent still listens
-    listen();
-  }
+  #isClosed = false;
 
   publish(locators: LocalLocators): void {
     const line = `${JSON.stringify(locators)}\n`;
@@ -56,9 +51,15 @@ export class LocatorPublisher {
   }
 
   close(): void {
-    clearTimeout(this.#retry);
-    this.#server.close();
+    this.#isClosed = true;
+    for (const server of this.#servers) server.close();
     for (const client of this.#clients) client.destroy();
+  }
+
+  #listen(path: string): Server {
+    const server = createServer((client) => this.#accept(client)).unref();
+    const retry = (): void => void (this.#isClosed || server.listen(path));
+    return server.on("error", () => setTimeout(retry, RETRY_MS).unref()).listen(path); // the old agent still listens
   }
 
   #accept(client: Socket): void {
@@ -76,9 +77,13 @@ export class LocatorPublisher {
 export function followLocators(changed: (locators: LocalLocators) => void): () => void {
   let socket: Socket;
   let retry: NodeJS.Timeout | undefined;
-  const reconnect = (): void => void (retry = setTimeout(open, RETRY_MS).unref());
+  let at: 0 | 1 = 0;
+  function reconnect(): void {
+    at = at === 0 ? 1 : 0;
+    retry = setTimeout(open, at === 0 ? RETRY_MS : 0).unref();
+  }
   function open(): void {
-    socket = connect(SOCKET).unref().on("close", reconnect);
+    socket = connect(PATHS[at]).unref().on("close", reconnect);
     socket.on("error", () => undefined); // no agent runs here; "close" follows
     socket.once("connect", () => {
       if (!isTrusted(socket)) socket.destroy();

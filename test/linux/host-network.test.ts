@@ -1,8 +1,10 @@
 /** Notifications of the kernel, on real interfaces of a network namespace. */
+import { once } from "node:events";
+import { createServer } from "node:net";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { IpAddress } from "../../lib/core/brands.js";
 import { HostNetwork } from "../../lib/linux/network/host-network.js";
-import { claimServer } from "../../lib/linux/instance.js";
+import { claimServer, isRunning } from "../../lib/linux/instance.js";
 import { Neighbour } from "../../lib/linux/network/neighbour.js";
 import { nodeClock } from "../../lib/runtime/node/env.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
@@ -97,5 +99,20 @@ describe.skipIf(!isRoot)("on a server's interface (needs root)", () => {
     (await claimServer("ananta-other"))();
     release();
     (await claimServer("ananta-test"))();
+  });
+
+  it.each([
+    ["20, which pads names", "\0ananta-old".padEnd(108, "\0")],
+    ["22 or later", "\0ananta-old"],
+  ])("a process of an older release on Node.js %s has the same lock", async (_, path) => {
+    const old = createServer((socket) => socket.on("error", () => undefined).end("42")).listen(path);
+    await once(old, "listening");
+    await expect(claimServer("ananta-old")).rejects.toThrow("as process 42");
+    expect(await isRunning("ananta-old")).toBe(true);
+    await once(old.close(), "close");
+    expect(await isRunning("ananta-old")).toBe(false);
+    const release = await claimServer("ananta-old");
+    await expect(once(old.listen(path), "listening")).rejects.toMatchObject({ code: "EADDRINUSE" });
+    release();
   });
 });

@@ -2,7 +2,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { createServer, type Socket } from "node:net";
+import { connect, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
@@ -45,6 +45,21 @@ describe.skipIf(!isRoot)(`the locators of a MUX's server (${needsRoot})`, () => 
     stop();
     server.close();
     expect(changed.mock.calls).toEqual([[{ interface: "eth0", locators: ["10.0.0.9"] }]]);
+  });
+
+  it("pass between this release and one on Node.js 20, which pads the socket's name", async () => {
+    const padded = "\0ananta-locators".padEnd(108, "\0");
+    const told = { interface: "br0", locators: ["10.1.1.5" as IpAddress] };
+    const oldAgent = createServer((client) => client.end(`${JSON.stringify(told)}\n`)).listen(padded);
+    const heard = Promise.withResolvers<LocalLocators>();
+    const stop = followLocators(heard.resolve);
+    expect(await heard.promise).toEqual(told);
+    stop();
+    await once(oldAgent.close(), "close");
+    const publisher = new LocatorPublisher();
+    onTestFinished(() => publisher.close());
+    publisher.publish(told);
+    expect(JSON.parse(String(await once(connect(padded), "data")))).toEqual(told);
   });
 
   const OWN = ["10.0.0.2", "fd00::2"] as IpAddress[];
