@@ -56,6 +56,9 @@ export class HttpsApi implements KubernetesApi {
       hasProxy: proxyUrl !== undefined,
       sign: async (options) => {
         await config.applyToHTTPSOptions(options);
+        // The client keeps its agent for a proxy, whose options would outrank a renewed certificate.
+        const { agent, ca, cert, key } = options;
+        if (agent instanceof Agent) Object.assign(agent.options, { ca, cert, key });
         if (token !== null) Object.assign(options.headers ?? {}, { Authorization: `Bearer ${await token()}` });
       },
     });

@@ -1,9 +1,12 @@
 /** The client of the API server, when that is busy or refuses. */
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
+import type { TLSSocket } from "node:tls";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ApiError, type KubernetesApi } from "../../kubernetes/api/api.js";
 import { HttpsApi } from "../../kubernetes/api/https-api.js";
@@ -139,4 +142,46 @@ test("requests have the present token of a tokenFile, and refusals their Retry-A
   const waits = { "8": 8_000, "Thu, 01 Jan 2026 00:00:30 GMT": 30_000, "86400": 300_000, soon: 0 };
   for (const [header, retryAfterMs] of Object.entries(waits))
     await expect(api.request("GET", `/${encodeURI(header)}`)).rejects.toMatchObject({ retryAfterMs });
+});
+
+test("requests through a proxy have the present client certificate", async () => {
+  const life = { nowMs: nodeClock.wallMs(), days: 1, hosts: ["127.0.0.1"] };
+  const ca = await issueCa("test", life);
+  const issue = (name: string) =>
+    issueCertificate(ca, { trustDomain: "test", role: "manager", tenant: null, name }, life);
+  const own = await issue("1");
+  const options = { cert: own.certificate, key: own.key, ca: ca.certificate, requestCert: true };
+  const server = createServer(options, ({ socket }, answer) => {
+    answer.end(JSON.stringify((socket as TLSSocket).getPeerX509Certificate()?.serialNumber));
+  }).listen(0, "127.0.0.1");
+  let tunnels = 0;
+  const proxy = createHttpServer().on("connect", (_, client) => {
+    tunnels++;
+    client.write("HTTP/1.1 200 OK\r\n\r\n");
+    server.emit("connection", client);
+  });
+  await Promise.all([once(server, "listening"), once(proxy.listen(0, "127.0.0.1"), "listening")]);
+  const folder = mkdtempSync(`${tmpdir()}/ananta-kubeconfig-`);
+  onTestFinished(() => {
+    server.close();
+    proxy.close();
+    rmSync(folder, { recursive: true });
+  });
+  const [at, via] = [server, proxy].map((each) => `127.0.0.1:${(each.address() as AddressInfo).port}`);
+  const trust = { "certificate-authority-data": btoa(ca.certificate) };
+  const config = {
+    "current-context": "a",
+    contexts: [{ name: "a", context: { cluster: "a", user: "a" } }],
+    clusters: [{ name: "a", cluster: { server: `https://${at}`, "proxy-url": `http://${via}`, ...trust } }],
+    users: [{ name: "a", user: { "client-certificate": "user.crt", "client-key": "user.key" } }],
+  };
+  writeFileSync(`${folder}/config`, JSON.stringify(config));
+  const api = await HttpsApi.open(`${folder}/config`);
+  onTestFinished(() => api.close());
+  for (const { certificate, key } of [await issue("2"), await issue("3")]) {
+    writeFileSync(`${folder}/user.crt`, certificate);
+    writeFileSync(`${folder}/user.key`, key);
+    expect(await api.request("GET", "/")).toBe(new X509Certificate(certificate).serialNumber);
+  }
+  expect(tunnels).toBe(2);
 });
