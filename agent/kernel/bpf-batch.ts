@@ -1,8 +1,7 @@
 /** Reads a whole hash map of the kernel, many entries per system call. */
-import koffi from "koffi";
 import type { BpfMap, EntryBytes } from "../../lib/linux/bpf/bpf.js";
 import { libbpf } from "../../lib/linux/bpf/libbpf.js";
-import { SystemError } from "../../lib/linux/system.js";
+import { hasFailedWith, SystemError } from "../../lib/linux/system.js";
 
 type BatchCall = (
   map: number,
@@ -28,7 +27,6 @@ type Visitor = (key: DataView, value: DataView) => void;
 
 /** Entries per system call. It must exceed any hash bucket, because a call returns whole buckets. */
 const BATCH = 4_096;
-const ENOENT = koffi.os.errno["ENOENT"];
 
 /**
  * Calls `entry` with views that are valid during the call. Entries that change meanwhile may come twice or not at all.
@@ -52,7 +50,7 @@ function walk(call: BatchCall, map: number, { keyBytes, valueBytes }: EntryBytes
     const count = Uint32Array.of(BATCH);
     const result = call(map, isFirst ? null : position, position, keys, values, count, null);
     isLast = result < 0;
-    if (isLast && koffi.errno() !== ENOENT) throw new SystemError("bpf_map_lookup_batch");
+    if (isLast && !hasFailedWith("ENOENT")) throw new SystemError("bpf_map_lookup_batch");
     for (let at = 0; at < count[0]!; at++)
       entry(
         new DataView(keys.buffer, at * keyBytes, keyBytes),

@@ -4,14 +4,30 @@
  */
 import koffi from "koffi";
 
+const { errno } = koffi;
+let lastErrno = 0;
+
+/**
+ * Returns a native function that saves `errno` after each call. V8 overwrites it whenever it waits for a lock, as it
+ * may when it allocates, or compiles a branch that has not run before. So `errno` is read without any condition.
+ */
+export function savingErrno(call: (...given: unknown[]) => unknown): unknown {
+  return (...given: unknown[]): unknown => {
+    const result = call(...given);
+    lastErrno = errno();
+    return result;
+  };
+}
+
 const self = koffi.load(null);
+const native = (prototype: string): unknown => savingErrno(self.func(prototype));
 
 /** An address outside the JavaScript heap. */
 export type Pointer = bigint;
 
 type Bytes = ArrayBufferView | Pointer | null;
 
-const openSocket = self.func("int socket(int, int, int)") as (domain: number, type: number, protocol: number) => number;
+const openSocket = native("int socket(int, int, int)") as (domain: number, type: number, protocol: number) => number;
 const SOCK_CLOEXEC = 0x8_0000;
 /**
  * Creates a socket that child processes do not inherit. A child that outlives this process would keep the socket's
@@ -19,14 +35,14 @@ const SOCK_CLOEXEC = 0x8_0000;
  */
 export const socket = (domain: number, type: number, protocol: number): number =>
   openSocket(domain, type | SOCK_CLOEXEC, protocol);
-export const close = self.func("int close(int)") as (fd: number) => number;
+export const close = native("int close(int)") as (fd: number) => number;
 const F_DUPFD_CLOEXEC = 1_030;
-const fcntl = self.func("int fcntl(int, int, int)") as (fd: number, command: number, argument: number) => number;
+const fcntl = native("int fcntl(int, int, int)") as (fd: number, command: number, argument: number) => number;
 /** Returns another descriptor of the same file, which child processes do not inherit. */
 export const duplicate = (fd: number): number => checked("fcntl", fcntl(fd, F_DUPFD_CLOEXEC, 0));
 const SYS_CLOSE_RANGE = 436; // on all architectures; musl and glibc before 2.34 have no function for it
 const CLOSE_RANGE_CLOEXEC = 4;
-const closeRange = self.func("long syscall(long, long, long, long)") as (...words: readonly number[]) => number;
+const closeRange = native("long syscall(long, long, long, long)") as (...words: readonly number[]) => number;
 /** Sets close-on-exec on all descriptors except the standard streams. LevelDB opens its files without O_CLOEXEC. */
 export function closeAllOnExec(): void {
   if (closeRange(SYS_CLOSE_RANGE, 3, 0x7fff_ffff, CLOSE_RANGE_CLOEXEC) < 0) throw new SystemError("close_range");
@@ -34,51 +50,43 @@ export function closeAllOnExec(): void {
 /** Number of bpf(2) on the architectures that do not use the generic table. */
 const SYS_BPF: Partial<Record<string, number>> = { x64: 321, ppc64: 361, s390x: 351 };
 const SYS_BPF_GENERIC = 280;
-const withPointer = self.func("long syscall(long, long, void*, long)") as (...words: (number | Bytes)[]) => number;
+const withPointer = native("long syscall(long, long, void*, long)") as (...words: (number | Bytes)[]) => number;
 /** Calls bpf(2), for fields that older versions of libbpf do not know. */
 export const bpf = (command: number, attributes: ArrayBufferView): number =>
   withPointer(SYS_BPF[process.arch] ?? SYS_BPF_GENERIC, command, attributes, attributes.byteLength);
-export const schedSetScheduler = self.func("int sched_setscheduler(int, int, void*)") as (
+export const schedSetScheduler = native("int sched_setscheduler(int, int, void*)") as (
   thread: number,
   policy: number,
   priority: Bytes,
 ) => number;
-export const bind = self.func("int bind(int, void*, uint32_t)") as (
+export const bind = native("int bind(int, void*, uint32_t)") as (fd: number, address: Bytes, length: number) => number;
+export const connect = native("int connect(int, void*, uint32_t)") as (
   fd: number,
   address: Bytes,
   length: number,
 ) => number;
-export const connect = self.func("int connect(int, void*, uint32_t)") as (
-  fd: number,
-  address: Bytes,
-  length: number,
-) => number;
-export const read = self.func("int64_t read(int, void*, size_t)") as (fd: number, to: Bytes, length: number) => number;
-export const write = self.func("int64_t write(int, void*, size_t)") as (
-  fd: number,
-  from: Bytes,
-  length: number,
-) => number;
-export const ioctl = self.func("int ioctl(int, unsigned long, void*)") as (
+export const read = native("int64_t read(int, void*, size_t)") as (fd: number, to: Bytes, length: number) => number;
+export const write = native("int64_t write(int, void*, size_t)") as (fd: number, from: Bytes, length: number) => number;
+export const ioctl = native("int ioctl(int, unsigned long, void*)") as (
   fd: number,
   request: number,
   argument: Bytes,
 ) => number;
-export const setsockopt = self.func("int setsockopt(int, int, int, void*, uint32_t)") as (
+export const setsockopt = native("int setsockopt(int, int, int, void*, uint32_t)") as (
   fd: number,
   level: number,
   name: number,
   value: Bytes,
   length: number,
 ) => number;
-export const getsockopt = self.func("int getsockopt(int, int, int, void*, void*)") as (
+export const getsockopt = native("int getsockopt(int, int, int, void*, void*)") as (
   fd: number,
   level: number,
   name: number,
   value: Bytes,
   length: Bytes,
 ) => number;
-export const sendto = self.func("int64_t sendto(int, void*, size_t, int, void*, uint32_t)") as (
+export const sendto = native("int64_t sendto(int, void*, size_t, int, void*, uint32_t)") as (
   fd: number,
   from: Bytes,
   length: number,
@@ -86,7 +94,7 @@ export const sendto = self.func("int64_t sendto(int, void*, size_t, int, void*, 
   address: Bytes,
   addressLength: number,
 ) => number;
-export const recvfrom = self.func("int64_t recvfrom(int, void*, size_t, int, void*, void*)") as (
+export const recvfrom = native("int64_t recvfrom(int, void*, size_t, int, void*, void*)") as (
   fd: number,
   to: Bytes,
   length: number,
@@ -94,9 +102,9 @@ export const recvfrom = self.func("int64_t recvfrom(int, void*, size_t, int, voi
   address: Bytes,
   addressLength: Bytes,
 ) => number;
-export const ifNameToIndex = self.func("uint32_t if_nametoindex(const char*)") as (name: string) => number;
+export const ifNameToIndex = native("uint32_t if_nametoindex(const char*)") as (name: string) => number;
 
-const mmap = self.func("int64_t mmap(void*, size_t, int, int, int, int64_t)") as (
+const mmap = native("int64_t mmap(void*, size_t, int, int, int, int64_t)") as (
   at: Pointer | null,
   length: number,
   protection: number,
@@ -104,19 +112,18 @@ const mmap = self.func("int64_t mmap(void*, size_t, int, int, int, int64_t)") as
   fd: number,
   offset: number | bigint,
 ) => number;
-const munmap = self.func("int munmap(void*, size_t)") as (at: Pointer, length: number) => number;
+const munmap = native("int munmap(void*, size_t)") as (at: Pointer, length: number) => number;
 
 export const MSG_DONTWAIT = 0x40;
 
 /** True if the last call has failed with this error. Unlike a `SystemError`, it records no stack. */
-export const hasFailedWith = (code: string): boolean => koffi.errno() === koffi.os.errno[code];
+export const hasFailedWith = (code: string): boolean => lastErrno === koffi.os.errno[code];
 
 export class SystemError extends Error {
   readonly code: string;
 
   constructor(call: string) {
-    const errno = koffi.errno();
-    const code = Object.entries(koffi.os.errno).find(([, value]) => value === errno)?.[0] ?? String(errno);
+    const code = Object.keys(koffi.os.errno).find(hasFailedWith) ?? String(lastErrno);
     super(`${call}: ${code}`);
     this.code = code;
   }
@@ -153,10 +160,10 @@ export function mapMemory(length: number, fd: number | null = null): SharedMemor
 export const reserveMemory = (length: number): SharedMemory =>
   memoryAt(mapped(null, length, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, null), length);
 
-export const PAGE_BYTES = (self.func("int getpagesize()") as () => number)();
+export const PAGE_BYTES = (native("int getpagesize()") as () => number)();
 const inPages = (length: number): number => Math.ceil(length / PAGE_BYTES) * PAGE_BYTES;
 
-export const madvise = self.func("int madvise(void*, size_t, int)") as (
+export const madvise = native("int madvise(void*, size_t, int)") as (
   at: Pointer,
   length: number,
   advice: number,
@@ -201,19 +208,19 @@ const SO_ERROR = 4;
 const UV_POLL = 8;
 const UV_READABLE = 1;
 const PollCallback = koffi.proto("void UvPollCallback(void* handle, int status, int events)");
-const uvDefaultLoop = self.func("void* uv_default_loop()") as () => Pointer;
-const uvHandleSize = self.func("size_t uv_handle_size(int)") as (type: number) => number;
-const uvPollInit = self.func("int uv_poll_init(void*, void*, int)") as (
+const uvDefaultLoop = native("void* uv_default_loop()") as () => Pointer;
+const uvHandleSize = native("size_t uv_handle_size(int)") as (type: number) => number;
+const uvPollInit = native("int uv_poll_init(void*, void*, int)") as (
   loop: Pointer,
   handle: Pointer,
   fd: number,
 ) => number;
-const uvPollStart = self.func("int uv_poll_start(void*, int, UvPollCallback*)") as (
+const uvPollStart = native("int uv_poll_start(void*, int, UvPollCallback*)") as (
   handle: Pointer,
   events: number,
   callback: unknown,
 ) => number;
-const uvPollStop = self.func("int uv_poll_stop(void*)") as (handle: Pointer) => number;
+const uvPollStop = native("int uv_poll_stop(void*)") as (handle: Pointer) => number;
 
 /**
  * Calls `readable` from the event loop of the main thread while `fd` has data to read, as net and dgram do for their

@@ -1,12 +1,9 @@
 /** Runs BPF programs of the kernel on single packets, without an interface (BPF_PROG_TEST_RUN). */
-import koffi from "koffi";
 import { assert } from "../../lib/core/assert.js";
+import { libbpf } from "../../lib/linux/bpf/libbpf.js";
 import { checked, mapMemory } from "../../lib/linux/system.js";
 
-const run = koffi.load("libbpf.so.1").func("int bpf_prog_test_run_opts(int, void*)") as (
-  program: number,
-  options: ArrayBufferView,
-) => number;
+const run = libbpf("int bpf_prog_test_run_opts(int, void*)") as (program: number, options: ArrayBufferView) => number;
 
 const PACKET_BYTES = 4_096;
 /** Some kernels run a program only on a frame that fits into one page, between headroom and `skb_shared_info`. */

@@ -4,7 +4,7 @@
  */
 import koffi from "koffi";
 import { AnantaError } from "../../core/errors.js";
-import type { Pointer } from "../system.js";
+import { type Pointer, savingErrno } from "../system.js";
 import { NO_LIBBPF } from "./load-refusal.js";
 
 type Library = ReturnType<typeof koffi.load>;
@@ -32,7 +32,7 @@ export const libbpfFile = opened?.file ?? null;
 
 /** Returns the function with this C prototype. Without the library, calling it throws FAILED_PRECONDITION. */
 export function libbpf(prototype: string): unknown {
-  if (opened !== null) return opened.library.func(prototype);
+  if (opened !== null) return savingErrno(opened.library.func(prototype));
   return (): never => {
     throw new AnantaError("FAILED_PRECONDITION", NO_LIBBPF);
   };
