@@ -37,7 +37,8 @@ export interface TlsSession {
   received(bytes: Uint8Array): void;
   /** Call it when the backend has closed the connection, after its last bytes. */
   closed(): void;
-  send(bytes: Uint8Array): void;
+  /** Calls `sent` when the encrypted bytes have gone to `transmit`, or before any other event. */
+  send(bytes: Uint8Array, sent: () => void): void;
   end(): void;
 }
 
@@ -170,11 +171,11 @@ export class HealthChecker {
       transport === "tls"
         ? openTls(check.host ?? null, protocol === "grpcs" ? "h2" : null, {
             transmit: (bytes) => tcp?.send(bytes, this.#nowMs),
-            secured: () => {
-              current.isSecured = true;
-              current.tls?.send(request);
-              this.#checkOutcome(current);
-            },
+            secured: () =>
+              current.tls?.send(request, () => {
+                current.isSecured = true;
+                this.#checkOutcome(current);
+              }),
             plain: (bytes) => {
               current.plain = joined([current.plain, bytes.subarray(0, RECEIVED_MAX - current.plain.length)]);
               this.#checkOutcome(current);

@@ -29,31 +29,24 @@ export function openTls(host: string | null, alpn: string | null, events: TlsEve
     ...(servername === null ? {} : { servername }),
     ...(alpn === null ? {} : { ALPNProtocols: [alpn] }),
   });
-  const unlessOver =
-    <Arguments extends unknown[]>(action: (...given: Arguments) => void) =>
-    (...given: Arguments): void => {
-      if (!isOver) action(...given);
-    };
-  session.on(
-    "secureConnect",
-    unlessOver(() => events.secured()),
-  );
-  session.on(
-    "data",
-    unlessOver((bytes: Uint8Array) => events.plain(Uint8Array.from(bytes))),
-  );
-  session.on(
-    "error",
-    unlessOver((error: Error & { code?: string }) => events.failed(`TLS: ${error.code ?? error.message}`)),
-  );
-  session.on(
-    "end",
-    unlessOver(() => events.failed(CLOSED_WITHOUT_ANSWER)),
-  );
+  let onSent: (() => void) | null = null;
+  function report(event?: () => void): void {
+    const sent = onSent;
+    onSent = null;
+    for (const each of [sent, event]) if (!isOver) each?.();
+  }
+  const fail = (reason: string): void => report(() => events.failed(reason));
+  session.on("secureConnect", () => report(() => events.secured()));
+  session.on("data", (bytes: Uint8Array) => report(() => events.plain(Uint8Array.from(bytes))));
+  session.on("error", (error: Error & { code?: string }) => fail(`TLS: ${error.code ?? error.message}`));
+  session.on("end", () => fail(CLOSED_WITHOUT_ANSWER));
   return {
     received: (bytes) => void wire.push(bytes),
     closed: () => void wire.push(null),
-    send: (bytes) => void session.write(bytes),
+    send: (bytes, sent) => {
+      onSent = sent;
+      session.write(bytes, () => report());
+    },
     end: () => {
       isOver = true;
       session.destroy();

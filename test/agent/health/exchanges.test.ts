@@ -46,7 +46,7 @@ describe.each(["grpc", "grpcs"] as const)("a %s check", (protocol) => {
         const transmit = (bytes: Uint8Array): void => void socket.write(bytes);
         const tls = openTls(null, "h2", {
           transmit,
-          secured: () => tls.send(exchange.request),
+          secured: () => tls.send(exchange.request, () => undefined),
           plain,
           failed: resolve,
         });
