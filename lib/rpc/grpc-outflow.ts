@@ -28,10 +28,11 @@ export class Outflow {
   write(bytes: Uint8Array): boolean {
     const cost = bytes.length + MESSAGE_BYTES;
     this.#queuedBytes += cost;
-    this.#stream.write(bytes, () => {
+    this.#stream.write(bytes, (error) => {
       this.#queuedBytes -= cost;
       this.#hold(-cost);
-      if (!this.#blocked || this.#queuedBytes >= DRAINED_BYTES) return;
+      // After an error, each further write would fail at once, and keep the event loop from reporting the end.
+      if (error || !this.#blocked || this.#queuedBytes >= DRAINED_BYTES) return;
       this.#blocked = false;
       this.#drained();
     });
