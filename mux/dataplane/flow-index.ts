@@ -22,6 +22,7 @@ import {
   CLIENT_LOW,
   ENTRY_SHIFT,
   GENERATION,
+  HAS_OPENED,
   MEMBER,
   PORTS,
   PROTOCOL_AND_HASH,
@@ -217,7 +218,7 @@ export class FlowIndex {
 
   /**
    * Applies the moves and marks that the replaced programs have written to `formerEntries` since `resize`, because
-   * their reports may be lost. An entry that the new programs have changed meanwhile stays as it is.
+   * their reports may be lost. An entry that the new programs have changed stays as it is, unless they only opened it.
    */
   catchUp(formerEntries: ArrayBuffer): void {
     if (this.#copied === null) return;
@@ -228,7 +229,9 @@ export class FlowIndex {
     for (let former = 0, copy = 0; former < numbers.length; former++) {
       if (numbers[former] === NOT_FOUND) continue;
       const [copied, state] = [before[stateAt(copy++)]!, latest[stateAt(former)]!];
-      if (state !== copied) this.#ordered?.compareExchange(states, stateAt(numbers[former]!), copied, state);
+      if (state === copied) continue;
+      for (const mark of [0n, BigInt(HAS_OPENED >>> 0)])
+        this.#ordered?.compareExchange(states, stateAt(numbers[former]!), copied | mark, state | mark);
     }
   }
 

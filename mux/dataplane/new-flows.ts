@@ -10,6 +10,7 @@
  * are lost. CONFIRMED records have their own ring, and suffice: the program repeats them every second until the flow is
  * offloaded. SYNs fill at most half of the untrusted quota, which leaves room for confirmed flows.
  */
+import { ownerOfPort, ruleOf } from "../../lib/dataplane/port-owner.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
@@ -109,10 +110,11 @@ export class NewFlows {
 
   /** True if a newer connection is open in `entry`. Each CPU has its own ring, so its records may have come first. */
   #isOfFormerConnection(entry: number, words: Int32Array, at: number): boolean {
-    const { loads, members, synCache } = this.#tables;
-    const member = this.#flows.member(entry);
-    if (!loads.countsPool(members.poolId(member))) return false; // the SYN cache may have an outdated record
-    const isn = synCache.openIsn(this.#flows.index.tableHashAt(entry), member);
+    const [flows, tables] = [this.#flows, this.#tables];
+    const port = words[at + NEW_FLOW.id + ID.ports]! & 0xffff;
+    const rule = ruleOf(ownerOfPort(tables, flows.vipId(entry), flows.protocol(entry), port));
+    if (rule === NOT_FOUND || !tables.rules.counts(rule)) return false; // the SYN cache may have an outdated record
+    const isn = tables.synCache.openIsn(flows.index.tableHashAt(entry), flows.member(entry));
     return isn !== null && (words[at + NEW_FLOW.is_end] === 1 || words[at + NEW_FLOW.isn] !== isn);
   }
 

@@ -35,9 +35,11 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
 
   /** Called after the tables have been copied, while the former programs still forward. */
   let duringResize: () => void;
+  /** Called as soon as the new programs forward. */
+  let afterReplacement: () => void;
 
   function begin(bytesMax = 1_024 * MIB): void {
-    duringResize = () => undefined;
+    duringResize = afterReplacement = () => undefined;
     bench = new KernelBench(undefined, MUX_LAYOUT);
     bench.program.list(VIP as IpAddress);
     world = new VirtualWorld({ seed: 1 });
@@ -46,6 +48,7 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
       duringResize();
       run.close();
       run = new ProgramRun(bench.program.object.program("take"));
+      afterReplacement();
     };
     const { clock, log } = world.env("mux");
     const tables = bench.mux.kernelTables!;
@@ -161,6 +164,17 @@ describe.skipIf(!isRoot)("the tables of a MUX (needs root)", () => {
       leadTo(2);
       expect(await whileGrowing(() => [byProgram("S", ISN), byProgram("A", ISN + 1)])).toEqual([all(2), all(2)]);
       expect(byMux("PA", ISN + 1)).toEqual(all(2));
+    });
+
+    it("also if a segment reaches the new programs first, and opens the copied entry", async () => {
+      expect([byProgram("FA", FORMER_ISN + 1), byProgram("S", ISN)]).toEqual([all(1), all(1)]);
+      leadTo(2);
+      afterReplacement = () => void byProgram("A", 2 * ISN + 1);
+      const moved = await whileGrowing(() => {
+        byProgram("R", ISN + 1);
+        return [byProgram("S", 2 * ISN), byProgram("A", 2 * ISN + 1)];
+      });
+      expect([moved, byMux("PA", 2 * ISN + 1)]).toEqual([[all(2), all(2)], all(2)]);
     });
 
     it("one that has reopened a closed flow stays through a late copy of its SYN", async () => {

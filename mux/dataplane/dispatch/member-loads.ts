@@ -67,10 +67,6 @@ export class MemberLoads {
     return this.#handshakes.size > 0;
   }
 
-  countsPool(poolId: number): boolean {
-    return this.#handshakes.has(poolId);
-  }
-
   /** Returns the number of load records in use: one more than the highest slot in `#pools`, at most `membersEnd`. */
   end(membersEnd: number): number {
     let end = this.#pools.size === 0 ? 0 : membersEnd;
