@@ -266,19 +266,14 @@ export class PortReserve {
 
   #account(dipId: DipId, protocol: PortProtocol): Account {
     const key = name(dipId, protocol);
-    let account = this.#accounts.get(key);
-    if (account === undefined) {
-      account = {
-        open: false,
-        awaitsStanding: this.#standing !== null && !this.#standing.has(key),
-        resumes: 0,
-        groupId: 0,
-        requestPauses: new Map(),
-        releasePause: { untilMs: 0, refusals: 0 },
-      };
-      this.#accounts.set(key, account);
-    }
-    return account;
+    return this.#accounts.getOrInsertComputed(key, () => ({
+      open: false,
+      awaitsStanding: this.#standing !== null && !this.#standing.has(key),
+      resumes: 0,
+      groupId: 0,
+      requestPauses: new Map(),
+      releasePause: { untilMs: 0, refusals: 0 },
+    }));
   }
 }
 

@@ -127,9 +127,7 @@ function indexOf(dips: readonly Dip[], floating: ReadonlyMap<DipId, ReadonlySet<
 }
 
 function byLastWord(dips: readonly Dip[]): ReadonlyMap<number, readonly Dip[]> {
-  const byWord = new Map<number, readonly Dip[]>();
-  for (const dip of dips) byWord.set(dip.words[3]!, [...(byWord.get(dip.words[3]!) ?? []), dip]); // four words
-  return byWord;
+  return Map.groupBy(dips, ({ words }) => words[3]!); // four words
 }
 
 /** True if the address at `at` is that of the DIP, given that their last words are equal. */

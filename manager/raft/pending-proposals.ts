@@ -28,12 +28,7 @@ export class PendingProposals {
 
   /** Adds a caller. `index` increases from call to call within a term. */
   add(index: LogIndex, term: Term): Promise<void> {
-    let resolve: () => void = ignore;
-    let reject: (error: AnantaError) => void = ignore;
-    const promise = new Promise<void>((onResolve, onReject) => {
-      resolve = onResolve;
-      reject = onReject;
-    });
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.#waiting.push({ index, term, promise, resolve, reject });
     return promise;
   }

@@ -353,8 +353,7 @@ export class HostProbes {
     const { tables, from } = this.#options;
     const found = new Map<number, Int32Array[]>();
     tables.dips.visitHosts((hostId, slot) => {
-      const locators = found.get(hostId) ?? [];
-      if (locators.length === 0) found.set(hostId, locators);
+      const locators = found.getOrInsertComputed(hostId, () => []);
       if (locators.length === LOCATORS_MAX) return;
       const locator = tables.dips.locators.slice(slot * 4, slot * 4 + 4);
       if (locators.some((known) => known.every((word, at) => word === locator[at]))) return; // DIPs may share one

@@ -75,10 +75,7 @@ export class ClientSample {
     const counter = this.#nat.counter[entry]!; // an entry in use
     const number = this.#nat.remote(entry);
     const remote = isIpv6Number(number) ? this.#addresses.format(number) : number;
-    let clients = this.#clients.get(counter);
-    if (clients === undefined) this.#clients.set(counter, (clients = new Map<number | string, ClientCounts>()));
-    let client = clients.get(remote);
-    if (client === undefined) clients.set(remote, (client = { counter, remote, open: 0, counts: noCounts() }));
-    return client;
+    const clients = this.#clients.getOrInsertComputed(counter, () => new Map());
+    return clients.getOrInsertComputed(remote, () => ({ counter, remote, open: 0, counts: noCounts() }));
   }
 }

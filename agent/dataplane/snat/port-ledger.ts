@@ -32,8 +32,7 @@ export function portLedger({ tables, nat, ports }: Parts, limit: number, nowMs: 
     if (!nat.isLive(entry) || !nat.hasPort(entry)) continue;
     const slot = nat.dipSlot(entry);
     const key = [slot, nat.vip(entry), nat.protocol(entry), nat.remote(entry), nat.remotePort(entry)].join("/");
-    let line = counted.get(key);
-    if (line === undefined) counted.set(key, (line = newLine({ tables, nat, ports }, entry)));
+    const line = counted.getOrInsertComputed(key, () => newLine({ tables, nat, ports }, entry));
     if (!nat.isClosed(entry)) {
       line.inUse++;
       continue;

@@ -92,19 +92,12 @@ export class SecurityGroups {
 
   /** Rules of the groups in the order in which they are tried. Null: a group is not known. */
   rulesOf(named: readonly string[]): readonly Rule[] | null {
-    const key = named.join(" ");
-    let rules = this.#merged.get(key);
-    if (rules === undefined) {
-      const groups = named.map((name) => this.#groups.get(name));
-      const known = groups.filter((group) => group !== undefined);
-      rules =
-        known.length < groups.length
-          ? null
-          : // at equal priority, deny comes first
-            known.flat().sort((a, b) => a.priority - b.priority || Number(a.allows) - Number(b.allows));
-      this.#merged.set(key, rules);
-    }
-    return rules;
+    return this.#merged.getOrInsertComputed(named.join(" "), () => {
+      const known = named.map((name) => this.#groups.get(name)).filter((group) => group !== undefined);
+      if (known.length < named.length) return null;
+      // at equal priority, deny comes first
+      return known.flat().sort((a, b) => a.priority - b.priority || Number(a.allows) - Number(b.allows));
+    });
   }
 }
 

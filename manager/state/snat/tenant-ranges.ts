@@ -143,11 +143,7 @@ export class TenantRanges {
   }
 
   #stockOf(tenant: string): Stock {
-    const known = this.#stocks.get(tenant);
-    if (known !== undefined) return known;
-    const stock = { owned: 0, reserved: 0, most: 0 };
-    this.#stocks.set(tenant, stock);
-    return stock;
+    return this.#stocks.getOrInsertComputed(tenant, () => ({ owned: 0, reserved: 0, most: 0 }));
   }
 
   #count({ tenant, reserved, most }: VipGuarantee, sign: 1 | -1): void {
