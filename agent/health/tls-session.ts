@@ -4,7 +4,7 @@
  * for their own address.
  */
 import { Duplex } from "node:stream";
-import { connect } from "node:tls";
+import { connect, DEFAULT_CIPHERS } from "node:tls";
 import { CLOSED_WITHOUT_ANSWER, type TlsEvents, type TlsSession } from "./health-checker.js";
 
 /** Returns the SNI name for a Host header, without port and final dot; null for an IP address (RFC 6066 §3). */
@@ -26,6 +26,9 @@ export function openTls(host: string | null, alpn: string | null, events: TlsEve
   const session = connect({
     socket: wire,
     rejectUnauthorized: false,
+    // Old backends may have short DH keys, or fail on a post-quantum key share, which needs a second segment.
+    ciphers: `${DEFAULT_CIPHERS}:@SECLEVEL=1`,
+    ecdhCurve: "X25519:P-256:X448:P-521:P-384:ffdhe2048:ffdhe3072:X25519MLKEM768",
     ...(servername === null ? {} : { servername }),
     ...(alpn === null ? {} : { ALPNProtocols: [alpn] }),
   });
