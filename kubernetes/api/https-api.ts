@@ -58,7 +58,7 @@ export class HttpsApi implements KubernetesApi {
         await config.applyToHTTPSOptions(options);
         // The client keeps its agent for a proxy, whose options would outrank a renewed certificate.
         const { agent, ca, cert, key } = options;
-        if (agent instanceof Agent) Object.assign(agent.options, { ca, cert, key });
+        if (typeof agent === "object" && "options" in agent) Object.assign(agent.options as object, { ca, cert, key });
         if (token !== null) Object.assign(options.headers ?? {}, { Authorization: `Bearer ${await token()}` });
       },
     });

@@ -2,11 +2,10 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:https";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
-import type { TLSSocket } from "node:tls";
+import { TLSSocket } from "node:tls";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ApiError, type KubernetesApi } from "../../kubernetes/api/api.js";
 import { HttpsApi } from "../../kubernetes/api/https-api.js";
@@ -144,7 +143,13 @@ test("requests have the present token of a tokenFile, and refusals their Retry-A
     await expect(api.request("GET", `/${encodeURI(header)}`)).rejects.toMatchObject({ retryAfterMs });
 });
 
-test("requests through a proxy have the present client certificate", async () => {
+/** What a proxy answers to each message of its client, until the tunnel is open. */
+const PROXY_ANSWERS = {
+  http: [Buffer.from("HTTP/1.1 200 OK\r\n\r\n")],
+  socks5: [Buffer.of(5, 0), Buffer.of(5, 0, 0, 1, 0, 0, 0, 0, 0, 0)],
+};
+
+test.each(["http", "socks5"] as const)("requests through a proxy (%s) have the present certificate", async (scheme) => {
   const life = { nowMs: nodeClock.wallMs(), days: 1, hosts: ["127.0.0.1"] };
   const ca = await issueCa("test", life);
   const issue = (name: string) =>
@@ -152,14 +157,18 @@ test("requests through a proxy have the present client certificate", async () =>
   const own = await issue("1");
   const options = { cert: own.certificate, key: own.key, ca: ca.certificate, requestCert: true };
   const server = createServer(options, ({ socket }, answer) => {
-    answer.end(JSON.stringify((socket as TLSSocket).getPeerX509Certificate()?.serialNumber));
+    answer.end(JSON.stringify(socket instanceof TLSSocket && socket.getPeerX509Certificate()?.serialNumber));
   }).listen(0, "127.0.0.1");
   let tunnels = 0;
-  const proxy = createHttpServer().on("connect", (_, client) => {
+  async function openTunnel(client: Socket): Promise<void> {
+    for (const answer of PROXY_ANSWERS[scheme]) {
+      await once(client, "data");
+      client.write(answer);
+    }
     tunnels++;
-    client.write("HTTP/1.1 200 OK\r\n\r\n");
     server.emit("connection", client);
-  });
+  }
+  const proxy = createTcpServer((client) => void openTunnel(client));
   await Promise.all([once(server, "listening"), once(proxy.listen(0, "127.0.0.1"), "listening")]);
   const folder = mkdtempSync(`${tmpdir()}/ananta-kubeconfig-`);
   onTestFinished(() => {
@@ -172,7 +181,7 @@ test("requests through a proxy have the present client certificate", async () =>
   const config = {
     "current-context": "a",
     contexts: [{ name: "a", context: { cluster: "a", user: "a" } }],
-    clusters: [{ name: "a", cluster: { server: `https://${at}`, "proxy-url": `http://${via}`, ...trust } }],
+    clusters: [{ name: "a", cluster: { server: `https://${at}`, "proxy-url": `${scheme}://${via}`, ...trust } }],
     users: [{ name: "a", user: { "client-certificate": "user.crt", "client-key": "user.key" } }],
   };
   writeFileSync(`${folder}/config`, JSON.stringify(config));
