@@ -64,9 +64,11 @@ function attach(fd: number, program: readonly Uint8Array[]): void {
   const filter = new DataView(new ArrayBuffer(16)); // struct sock_fprog
   filter.setUint16(0, program.length, true);
   filter.setBigUint64(8, memory.pointer, true);
-  const result = setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, filter, filter.byteLength);
-  memory.free(); // the kernel has copied it
-  checked("SO_ATTACH_FILTER", result);
+  try {
+    checked("SO_ATTACH_FILTER", setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, filter, filter.byteLength));
+  } finally {
+    memory.free(); // the kernel has copied it
+  }
 }
 
 /** Returns a struct sock_filter. */
