@@ -58,7 +58,7 @@ export class LocatorPublisher {
 
   #listen(path: string): Server {
     const server = createServer((client) => this.#accept(client)).unref();
-    const retry = (): void => void (this.#isClosed || server.listen(path));
+    const retry = (): unknown => this.#isClosed || server.listen(path);
     return server.on("error", () => setTimeout(retry, RETRY_MS).unref()).listen(path); // the old agent still listens
   }
 

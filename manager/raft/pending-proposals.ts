@@ -28,7 +28,7 @@ export class PendingProposals {
 
   /** Adds a caller. `index` increases from call to call within a term. */
   add(index: LogIndex, term: Term): Promise<void> {
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const { promise, resolve, reject }: PromiseWithResolvers<void> = Promise.withResolvers();
     this.#waiting.push({ index, term, promise, resolve, reject });
     return promise;
   }
