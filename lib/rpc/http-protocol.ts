@@ -28,7 +28,8 @@ export function whenProtocolKnown(socket: Socket, known: (isHttp1: boolean) => v
   }
   const close = (): void => void socket.destroy();
   const look = (): void => {
-    const bytes = socket.read(PREFACE.length) as Buffer | null;
+    // All goes back as one chunk: Node.js crashes if a first chunk ends the HTTP/2 session, and another one waits.
+    const bytes = socket.read(Math.max(PREFACE.length, socket.readableLength)) as Buffer | null;
     if (bytes === null) return;
     socket.off("readable", look).off("timeout", close).setTimeout(0);
     if (bytes.length < PREFACE.length) {
@@ -36,7 +37,7 @@ export function whenProtocolKnown(socket: Socket, known: (isHttp1: boolean) => v
       return;
     }
     socket.unshift(bytes);
-    const start = bytes.toString("latin1");
+    const start = bytes.toString("latin1", 0, PREFACE.length);
     known(start !== PREFACE && /^[A-Z]+$/.test(start));
   };
   socket.on("error", () => undefined); // "close" follows

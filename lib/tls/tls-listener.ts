@@ -95,7 +95,7 @@ export class TlsListener {
     socket.on("close", () => this.#waiting.delete(socket));
     socket.setTimeout(HANDSHAKE_MS, () => socket.destroy());
     socket.once("readable", () => {
-      const bytes = socket.read() as Buffer | null;
+      const bytes = socket.read(socket.readableLength) as Buffer | null; // as one chunk, see `whenProtocolKnown`
       if (bytes === null) return; // closed without a byte, as by a probe
       this.#waiting.delete(socket);
       socket.setTimeout(0);

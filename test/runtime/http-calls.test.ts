@@ -208,6 +208,21 @@ test("a request whose body stays incomplete is cut off, and reaches no handler",
   expect(calls).toEqual([]);
 });
 
+test.each([
+  ["off", "a TLS handshake", `\x16\x03\x01${"\0".repeat(300)}`],
+  ["off", "a wrong preface of HTTP/2", `PRI${"x".repeat(300)}`],
+  ["off", "more than one read of garbage", "\0".repeat(300_000)],
+  ["both", "garbage", "\0".repeat(300)],
+  ["both", "more than one read of wrong TLS", `\x16${"\xff".repeat(300_000)}`],
+  ["required", "garbage", "\0".repeat(300)],
+] as const)("with tls %s, %s ends only its own connection", async (tls, _, text) => {
+  const { port, echo } = await serve(tls);
+  const socket = socketTo(port, "http/1.1", undefined).resume();
+  socket.write(text, "latin1");
+  await new Promise((closed) => socket.on("close", closed));
+  expect(await echo()).toBe("hi");
+});
+
 test("a request that arrives byte by byte is served", async () => {
   const { port, echo } = await serve("off");
   const socket = socketTo(port, "http/1.1", undefined).setNoDelay();
