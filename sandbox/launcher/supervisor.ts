@@ -20,6 +20,8 @@ export interface ChildSpec {
   readonly role: "manager" | "mux" | "agent";
   /** Absolute path of the program's main file. */
   readonly program: string;
+  /** Path of the Node.js that runs it. Default: that of this process. */
+  readonly node?: string;
   readonly configFile: string;
   readonly logFile: string;
 }
@@ -92,10 +94,10 @@ export class Supervisor {
     for (const name of this.#children.keys()) this.start(name);
   }
 
-  /** Starts a child unless it is running, and undoes `killAndHold`. `program` replaces its main file from now on. */
-  start(name: string, program?: string): void {
+  /** Starts a child unless it is running, and undoes `killAndHold`. `program` and `node` stay for later starts. */
+  start(name: string, program?: string, node = process.execPath): void {
     const child = this.#child(name);
-    if (program !== undefined) child.spec = { ...child.spec, program };
+    if (program !== undefined) child.spec = { ...child.spec, program, node };
     child.held = false;
     if (child.state.kind === "running" || child.state.kind === "stopping" || this.#stopping) return;
     this.#cancelRestart(child);
@@ -175,7 +177,7 @@ export class Supervisor {
     const log = openSync(spec.logFile, "a");
     const logFrom = fstatSync(log).size;
     const started = spawn(
-      process.execPath,
+      spec.node ?? process.execPath,
       ["--enable-source-maps", "--import", this.#tether, spec.program, "--config", spec.configFile],
       {
         stdio: ["ignore", log, log, "pipe"],

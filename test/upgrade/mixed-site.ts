@@ -15,6 +15,7 @@ import { createSiteCertificates } from "../../sandbox/launcher/site-certificates
 import { type childPlans, planSite, PORT_SPAN } from "../../sandbox/site.js";
 import { createNodeEnv, type NodeEnv, nodeClock } from "../../lib/runtime/node/env.js";
 import type { TlsMode } from "../../lib/tls/settings.js";
+import { findOldNode } from "./old-node.js";
 
 /** How a process runs. The old build runs without TLS, which release 0.1.0 lacks. */
 export type Form = { readonly build: "old"; readonly tls: "off" } | { readonly build: "new"; readonly tls: TlsMode };
@@ -52,6 +53,7 @@ export class MixedSite {
 
   /** Starts all processes with the old build. */
   static async start({ old, path, seed, portsFrom, client }: MixedSiteOptions): Promise<MixedSite> {
+    const oldNode = findOldNode();
     const builds = { old: join(old, "dist"), new: OWN_BUILD };
     const launcherFile = LAUNCHERS.map((file) => join(builds.old, file)).find(existsSync) ?? "";
     const launcher = (await import(pathToFileURL(launcherFile).href)) as {
@@ -84,7 +86,10 @@ export class MixedSite {
       ecmp: "plain",
       onEvent: () => undefined,
       children: { build: builds.old, plans },
+      startsChildren: false,
     });
+    for (const { name, role } of site.supervisor.list())
+      site.supervisor.start(name, join(builds.old, PROGRAMS[role]), oldNode);
     const forget = atExit(() => {
       for (const { pid } of site.supervisor.list()) if (pid !== null) process.kill(pid, "SIGKILL");
     });
@@ -134,7 +139,8 @@ export class MixedSite {
     await this.site.wait.until(`${name} to end`, () => (child()?.pid === null ? null : "it runs"));
     this.#writeSettings(name, form.tls);
     this.#running.set(name, form);
-    supervisor.start(name, join(this.#builds[form.build], PROGRAMS[child()?.role ?? "manager"]));
+    const node = form.build === "old" ? findOldNode() : process.execPath;
+    supervisor.start(name, join(this.#builds[form.build], PROGRAMS[child()?.role ?? "manager"]), node);
   }
 
   #writeSettings(name: string, tls: TlsMode): void {

@@ -320,11 +320,9 @@ export class SlotOwners {
   }
 
   putTable(item: HostTableItem, nowMs: number): void {
-    let pool = this.#pools.get(item.poolId);
-    if (pool === undefined) {
-      const passes = new TokenBucket(PASSES_PER_SECOND, PASSES_PER_SECOND);
-      this.#pools.set(item.poolId, (pool = { poolId: item.poolId, tables: [], passes }));
-    }
+    const pool = this.#pools.getOrInsertComputed(item.poolId, () => {
+      return { poolId: item.poolId, tables: [], passes: new TokenBucket(PASSES_PER_SECOND, PASSES_PER_SECOND) };
+    });
     const at = pool.tables.findIndex((other) => other.item.revision < item.revision);
     pool.tables.splice(at < 0 ? pool.tables.length : at, 0, { item, sinceMs: nowMs, built: null, fallbacks: null });
     this.#hasUnbuilt = true;
