@@ -17,7 +17,7 @@ interface Snapshot {
 }
 
 /** Modules, and classes of the virtual world. Both join all processes, and its logs and disks grow by design. */
-const HARNESS = /^(Virtual[A-Z]|Fake[A-Z]|Module$|global|system \/ NativeContext)/;
+const HARNESS = /^(Virtual[A-Z]|Fake[A-Z]|Module$|process$|global|system \/ NativeContext)/;
 /** Folder of the tests. Their functions, such as those of `Env`, are not followed either. */
 const TESTS = fileURLToPath(new URL("..", import.meta.url));
 /** References of V8 that lead to data, also from a key to its value in a WeakMap. Others lead to code and shapes. */
@@ -59,6 +59,7 @@ export async function reachableBytes(objects: readonly object[]): Promise<readon
     [...edgesOf(node)].find((edge) => edge.name === name)?.to ?? node;
   function isHarness(node: number): boolean {
     if (typeOf(node) !== "closure") return typeOf(node) === "object" && HARNESS.test(nameOf(node));
+    if (nameOf(node) === "require") return true; // it leads to the modules, and to the state of Node.js
     const shared = follow(node, "shared");
     return ["script", "script_or_debug_info"].some((name) => nameOf(follow(shared, name)).includes(TESTS));
   }
