@@ -28,7 +28,7 @@ export function openTls(host: string | null, alpn: string | null, events: TlsEve
     rejectUnauthorized: false,
     // Old backends may have short DH keys, or fail on a post-quantum key share, which needs a second segment.
     ciphers: `${DEFAULT_CIPHERS}:@SECLEVEL=1`,
-    ecdhCurve: "X25519:P-256:X448:P-521:P-384:ffdhe2048:ffdhe3072:X25519MLKEM768",
+    ecdhCurve: "X25519:P-256:X448:P-521:P-384:ffdhe2048:ffdhe3072:ffdhe4096:ffdhe6144:ffdhe8192:X25519MLKEM768",
     ...(servername === null ? {} : { servername }),
     ...(alpn === null ? {} : { ALPNProtocols: [alpn] }),
   });

@@ -23,7 +23,7 @@ export const isGrpc = (headers: IncomingHttpHeaders): boolean =>
  */
 export function whenProtocolKnown(socket: Socket, known: (isHttp1: boolean) => void): void {
   if ((socket as Partial<TLSSocket>).alpnProtocol === "h2") {
-    known(false);
+    known(false); // at once, so that no decrypted chunks pile up (see below)
     return;
   }
   const close = (): void => void socket.destroy();

@@ -11,6 +11,7 @@ const SEGMENT_BYTES = 1_200;
 
 test.each<[string, TlsOptions]>([
   ["TLS 1.2", { maxVersion: "TLSv1.2", ecdhCurve: "P-256" }],
+  ["only a large DH group", { minVersion: "TLSv1.3", ecdhCurve: "ffdhe4096" }],
   ["only a post-quantum key exchange", { minVersion: "TLSv1.3", ecdhCurve: "X25519MLKEM768" }],
 ])("a check reaches a backend with %s, and its ClientHello fits a segment", async (_, options) => {
   const server = createServer({ cert: CERTIFICATE, key: KEY, ...options }, (client) => client.end("up"));
