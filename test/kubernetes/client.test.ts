@@ -143,7 +143,7 @@ test("requests have the present token of a tokenFile, and refusals their Retry-A
     await expect(api.request("GET", `/${encodeURI(header)}`)).rejects.toMatchObject({ retryAfterMs });
 });
 
-/** What a proxy answers to each message of its client, until the tunnel is open. */
+/** Replies with which a proxy opens a tunnel, one per client message: for CONNECT, and for SOCKS 5 (RFC 1928). */
 const PROXY_ANSWERS = {
   http: [Buffer.from("HTTP/1.1 200 OK\r\n\r\n")],
   socks5: [Buffer.of(5, 0), Buffer.of(5, 0, 0, 1, 0, 0, 0, 0, 0, 0)],
