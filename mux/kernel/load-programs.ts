@@ -6,6 +6,7 @@ import { LASTING_PROGRAMS } from "./lasting-filters.js";
 import { programsAt } from "./mux-attach.js";
 import { MuxProgram } from "./mux-program.js";
 import type { HookKind } from "../../lib/linux/bpf/tc-hook.js";
+import { STEERING } from "./ports/mux-tap.js";
 import { processorCount } from "./processors.js";
 import type { IoPlan } from "../io/io-plan.js";
 
@@ -21,7 +22,7 @@ export function loadPrograms({ address, addressIpv6, layout }: LoadOptions, plan
   const program = new MuxProgram({ address, addressIpv6, queueCount: processorCount(), largest: largestSizes(layout) });
   try {
     const names = [...programsAt("ingress", hooks), ...programsAt("egress", hooks), ...Object.values(LASTING_PROGRAMS)];
-    for (const name of plan.mode === "tc" ? names : ["take", ...names]) program.object.program(name);
+    for (const name of [...(plan.mode === "tc" ? [] : ["take"]), ...names, STEERING]) program.object.program(name);
     return program;
   } catch (caught) {
     program.object.close();

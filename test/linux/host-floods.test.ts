@@ -2,6 +2,7 @@
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { DIP, endpointItem, MUX, type Sent, VIP } from "../agent/dataplane/agent-kit.js";
+import { asFirstFragment } from "../packet/first-fragment.js";
 import { encapsulate, read, tcp, udp } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, BACKEND_ITEMS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
@@ -11,6 +12,8 @@ const ITEMS: readonly HostItem[] = [
   ...BACKEND_ITEMS,
   endpointItem(80, 8_080),
   endpointItem(443, 8_443),
+  endpointItem(81, 8_081),
+  endpointItem(82, 8_081),
   endpointItem(53, 53, 1, VIP, 17),
   { ...endpointItem(22, 22), groups: ["default/missing"] } as HostItem,
 ];
@@ -129,5 +132,85 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     host.elapse(20);
     expect(host.drops()).toEqual({ security_group: 2 });
     expect(host.agent.findFlows({}, 10, host.nowMs).flows).toMatchObject([{ state: "security_group" }]);
+  });
+
+  describe("wait for the agent in other queues than real flows", () => {
+    const queueOf = (packet: Uint8Array): string | null => kernel.queueOf(tunnelled(packet));
+    const segment = (flags: string, port = 80, acknowledgement = 0): Uint8Array =>
+      tcp(CLIENT, `${VIP}:${port}`, flags, { acknowledgement });
+    const answer = (flags: string, port = 8_080): Sent =>
+      host.fromBackend(tcp(`${DIP}:${port}`, CLIENT, flags, { sequence: 1_000_000 }));
+    /** The kernel then leaves a pending flow's packets to the agent. */
+    const endPendingTime = (): void => void (kernel.nowMs += 2_000);
+
+    it.each([
+      { what: "ACKs", queue: "untracked", packet: tunnelled(segment("A")) },
+      { what: "resets", queue: "untracked", packet: tunnelled(segment("R")) },
+      { what: "ACKs that another host passes on", queue: "hosts", packet: encapsulate(segment("A"), "10.0.9.9", DIP) },
+      { what: "denied SYNs", queue: "other", packet: tunnelled(segment("S", 22)) },
+      { what: "ACKs to a port of no endpoint", queue: "other", packet: tunnelled(segment("A", 10_400)) },
+      { what: "fragments", queue: "other", packet: tunnelled(asFirstFragment(udp(CLIENT, `${VIP}:53`))) },
+      { what: "no flood: a host probe", queue: "messages", packet: tunnelled(udp(CLIENT, "169.254.255.5:46804")) },
+      { what: "no flood: a redirect", queue: "messages", packet: tunnelled(udp(CLIENT, "169.254.255.4:46801")) },
+      {
+        what: "no flood: a segment without a tunnel",
+        queue: "tracked",
+        packet: tcp("10.0.9.9:40000", `${DIP}:80`, "A"),
+      },
+    ])("$what, also if repeated", ({ packet, queue }) => {
+      expect([kernel.queueOf(packet), kernel.queueOf(packet)]).toEqual([queue, queue]);
+    });
+
+    it.each([
+      { what: "the same endpoint", port: 81 },
+      { what: "another endpoint with the same backend port", port: 82 },
+    ])("ACKs that follow a flood of SYNs to $what", ({ port }) => {
+      host.fromMux(segment("S", port));
+      answer("SA", 8_081);
+      endPendingTime();
+      expect(queueOf(segment("A", 81))).toBe("untracked");
+    });
+
+    it("ACKs to another endpoint with the ports of an open connection", () => {
+      for (const flags of ["S", "A"]) host.fromMux(segment(flags, 82));
+      expect(queueOf(segment("A", 81))).toBe("untracked");
+    });
+
+    it("ACKs that the backend has refused", () => {
+      queueOf(segment("A"));
+      answer("R");
+      expect(queueOf(segment("A"))).toBe("untracked");
+    });
+
+    it("SYNs that the backend has answered through the agent, but not the segments after them", () => {
+      queueOf(segment("S", 22));
+      answer("SA", 22);
+      expect([queueOf(segment("S", 22)), queueOf(segment("A", 22))]).toEqual(["other", "tracked"]);
+    });
+
+    it("a real flow: the reset and the SYN of a client whose backend has answered from TIME-WAIT", () => {
+      host.fromMux(segment("S", 81));
+      answer("A", 8_081);
+      expect([queueOf(segment("R", 81)), queueOf(segment("S", 81))]).toEqual(["tracked", "tracked"]);
+    });
+
+    it("a real flow: the late end of a handshake", () => {
+      host.fromMux(segment("S"));
+      answer("SA");
+      endPendingTime();
+      expect(queueOf(segment("A", 80, 1_000_001))).toBe("tracked");
+    });
+
+    it("a real flow: a connection that the agent has not offloaded", () => {
+      for (const flags of ["S", "A"]) host.fromMux(segment(flags));
+      endPendingTime();
+      expect(queueOf(segment("A"))).toBe("tracked");
+    });
+
+    it.each([true, false])("a real flow: one that only the backend knows; the client sends first: %s", (sendsFirst) => {
+      if (sendsFirst) queueOf(segment("A"));
+      answer("A");
+      expect(queueOf(segment("A"))).toBe("tracked");
+    });
   });
 });

@@ -61,6 +61,15 @@ const BUCKETS = [
 /** Number of endpoints whose buckets `HostKernel.hasEmptyBuckets` controls. */
 const ENDPOINTS = 16;
 
+/** The queues for the wire in `enum tap_queue`. */
+const WIRE_QUEUES: Readonly<Record<number, string>> = {
+  0: "messages",
+  8: "tracked",
+  9: "untracked",
+  10: "hosts",
+  11: "other",
+};
+
 /** Maps and programs of the host. */
 export class HostKernel {
   flows: FlowMaps;
@@ -177,6 +186,12 @@ export class HostKernel {
   /** True if the agent gets a packet from the wire. */
   hears(tunnelled: Uint8Array): boolean {
     return this.actionFromWire(tunnelled) === "hand-over";
+  }
+
+  /** Returns the name of the tap queue in which a packet from the wire waits for the agent. Null: it is not heard. */
+  queueOf(packet: Uint8Array): string | null {
+    const { action, mark } = this.#run(this.#host, "ananta_wire").tc(packet);
+    return action === "hand-over" ? (WIRE_QUEUES[mark] ?? `mark ${mark}`) : null;
   }
 
   /** Passes a packet of the agent to the server itself. */

@@ -154,6 +154,8 @@ export class MuxOnCable {
   /** While true it does not tick, as in a process that is late. */
   isLate = false;
   hasLateAgents = false;
+  /** Number of packets that the process has read from its tap device. */
+  packetsRead = 0;
   #index = 0;
   readonly #ticking: NodeJS.Timeout;
 
@@ -193,6 +195,7 @@ export class MuxOnCable {
       out.clear();
     };
     void this.io.start((batch) => {
+      this.packetsRead += batch.count;
       this.dataplane.process(batch, nodeClock.nowMs(), out);
       flush();
     });

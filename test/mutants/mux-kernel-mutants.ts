@@ -128,4 +128,10 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "two processors write no common cache line",
     killers: ["test/linux/mux-queues.test.ts"],
   }),
+  inProgram("queues-relays-with-messages", "mux.bpf.c", {
+    find: " || has_relay_mark(&ip) ? 1",
+    replace: " ? 1",
+    breaks: "a flood that a peer relays takes no room from the answers of hosts",
+    killers: ["test/linux/xdp-io.test.ts"],
+  }),
 ];

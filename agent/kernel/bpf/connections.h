@@ -165,12 +165,15 @@ static __noinline bool frees_ports(const struct packet_meta *meta, const struct 
   return true;
 }
 
+static __always_inline bool may_be_snat_port(const struct packet_meta *meta, const struct endpoint *endpoint) {
+  return endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX;
+}
+
 // True for a datagram that the agent should handle, unless the agent is late.
 static __always_inline bool is_ambiguous(const struct packet_meta *meta, const struct endpoint *endpoint) {
   if (is_of_tcp(meta) || is_carrier(endpoint)) return false;
   // Without a flow entry, the pipeline would mistake the backend's reply to a well-known port for an outbound request.
-  if (bpf_ntohs(meta->key.source_port) <= WELL_KNOWN_PORT_MAX) return true;
-  return endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX; // it may be a SNAT port
+  return bpf_ntohs(meta->key.source_port) <= WELL_KNOWN_PORT_MAX || may_be_snat_port(meta, endpoint);
 }
 
 // True if the pipeline would begin a flow with this packet, and translate it as the kernel does.
@@ -287,20 +290,23 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   return translate_by(meta, flow, (struct ports){inside.destination_port, inside.source_port}, endpoint->mss);
 }
 
-// Decides whether the agent gets a packet from the wire that the kernel does not translate.
-static __always_inline bool admit(const struct packet_meta *meta) {
-  struct endpoint *endpoint = meta->has_key ? endpoint_of(meta) : 0;
-  if (!endpoint || (endpoint->shares_vip && bpf_ntohs(meta->key.destination_port) > WELL_KNOWN_PORT_MAX)) return true;
+// Decides whether the agent gets a client's packet that the kernel does not translate, and returns its queue.
+static __always_inline enum tap_queue admit(const struct packet_meta *meta) {
+  struct endpoint *endpoint = endpoint_of(meta);
+  if (!endpoint) return OTHER_QUEUE;
   struct flow_key inside = is_carrier(endpoint) ? hint_key_of(meta, endpoint) : inside_key_of(meta, endpoint);
-  if (bpf_map_lookup_elem(&pending_flows, &inside) || find_flow(&meta->key)) return true;
-  struct endpoint_stats *stats = stats_of(endpoint);
-  if (!stats) return true;
+  struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &inside);
+  bool is_first = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
+  if ((pending && is_tracked(meta, pending, is_first)) || find_flow(&meta->key)) return TRACKED_QUEUE;
+  enum tap_queue queue = is_first ? OTHER_QUEUE : UNTRACKED_QUEUE;
+  struct endpoint_stats *stats = pending || may_be_snat_port(meta, endpoint) ? 0 : stats_of(endpoint);
+  if (!stats) return queue;
   if (may_admit_untracked(stats, seen_now())) {
-    leave_to_agent(&inside, WITH_AGENT);
-    return true;
+    leave_to_agent(&inside, WITH_AGENT, false);
+    return queue;
   }
   __sync_fetch_and_add(is_allowed(endpoint, &meta->key.source) ? &stats->limited : &stats->denied, 1);
-  return false;
+  return NO_QUEUE;
 }
 
 // ---- packets of a backend ----

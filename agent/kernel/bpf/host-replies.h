@@ -27,7 +27,7 @@ static __always_inline void track_carried_end(const struct packet_meta *meta) {
   track_late_end(&meta->key);
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   if (!pending) {
-    leave_to_agent(&meta->key, WITH_AGENT);
+    leave_to_agent(&meta->key, WITH_AGENT, true);
     pending = bpf_map_lookup_elem(&pending_flows, &meta->key);
   }
   if (!pending) return;
@@ -47,7 +47,7 @@ static __noinline int take_reply(struct __sk_buff *skb, __u64 ipv6_flag) {
   if (is_closing(meta.tcp_flags) && (verdict == FOR_AGENT || meta.record)) track_carried_end(&meta);
   if (verdict == WITHHELD) return TC_ACT_SHOT;
   if (verdict == RETURNED) return return_syn(skb, &meta, CARRIER_LINK);
-  if (!is_for_kernel(verdict, &meta)) return hand_over(skb, 0, FROM_WIRE);
+  if (!is_for_kernel(verdict, &meta)) return hand_over_in(skb, TRACKED_QUEUE);
   report(skb, &meta, CARRIER_LINK);
   return carry(skb, &meta, true, ipv6_flag);
 }
@@ -76,7 +76,7 @@ static __always_inline int take_carried(struct __sk_buff *skb, const struct pack
   bool is_error = is_icmp_error(packet);
   if (skb->vlan_present || packet->is_syn || !(is_error || has_flag(&packet->source, CARRIED))) return TC_ACT_UNSPEC;
   if (!is_error && !packet->is_fragment) return MAY_BE_REPLY;
-  return is_carried_part(skb, packet) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_UNSPEC;
+  return is_carried_part(skb, packet) ? hand_over_in(skb, TRACKED_QUEUE) : TC_ACT_UNSPEC;
 }
 
 // Reserves the ports of a flow that the server itself sends or forwards (C2). Returns false to drop the packet.
@@ -92,7 +92,7 @@ static __noinline bool track_own_flow(const struct packet *packet) {
   if (!pending || pending->stage != OUTBOUND) {
     if (find_flow(&key) || (pending && holds_source(pending, &key, now))) return false;
     if (packet->is_reset) return true; // the server's stack is resetting a late segment of a carried flow
-    leave_to_agent(&key, OUTBOUND);
+    leave_to_agent(&key, OUTBOUND, false);
     pending = bpf_map_lookup_elem(&pending_flows, &key);
   }
   if (!pending) return true;

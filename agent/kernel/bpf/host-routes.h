@@ -159,7 +159,17 @@ struct handed_over {
   __u32 mtu, from;
 };
 #define FROM_WIRE 0
-#define TAP_QUEUES 8 // `agent/kernel/ports/wire-port.ts`
+
+// Queues of the agent's tap device (`agent/kernel/ports/wire-port.ts`). A flood fills only the queue of its kind.
+enum tap_queue {
+  MESSAGE_QUEUE,     // host probes, and other messages of MUXes
+  BACKEND_QUEUE,     // first of the queues that the backends share by interface, and oversized packets
+  TRACKED_QUEUE = 8, // packets of flows that the kernel tracks, and packets from the wire without a tunnel
+  UNTRACKED_QUEUE,   // an endpoint's other TCP segments after the SYN: second chance, and floods of ACKs
+  HOSTS_QUEUE,       // tunnel packets of other hosts, which may be passing on such a flood
+  OTHER_QUEUE,       // other packets of clients, such as first ones, fragments, and those to SNAT ports
+  NO_QUEUE,          // the packet is dropped
+};
 
 // Passes a packet to the agent through its tap device. It is dropped if there is no agent.
 static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 from) {
@@ -167,6 +177,12 @@ static __always_inline int hand_over(struct __sk_buff *skb, __u32 mtu, __u32 fro
   struct handed_over words = {bpf_htonl(mtu), bpf_htonl(from)};
   if (!state || bpf_skb_store_bytes(skb, 0, &words, sizeof words, 0)) return lose(NOT_REWRITTEN);
   return bpf_redirect(state->tap, 0);
+}
+
+// Passes a packet from the wire to the agent, in this queue. `hand_over` alone would choose `MESSAGE_QUEUE`.
+static inline __noinline int hand_over_in(struct __sk_buff *skb, enum tap_queue queue) {
+  skb->mark = queue; // for `ananta_steering`
+  return queue == NO_QUEUE ? TC_ACT_SHOT : hand_over(skb, 0, FROM_WIRE);
 }
 
 // Passes a copy of a packet from the wire to the agent, and leaves the packet unchanged. Returns false if the tap

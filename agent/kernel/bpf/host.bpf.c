@@ -80,6 +80,14 @@ static __noinline int send_answer(struct __sk_buff *skb, struct packet_meta *met
   return route(skb, meta, &meta->key.at, true);
 }
 
+// Returns the queue in which a packet from the wire waits for the agent.
+static __always_inline enum tap_queue queue_of(const struct packet_meta *meta) {
+  struct headers *headers = room_for(FOR_HEADERS);
+  if (!meta->outer_bytes || !headers) return TRACKED_QUEUE;
+  if (!meta->has_key) return bpf_map_lookup_elem(&muxes, &headers->outer.source) ? OTHER_QUEUE : HOSTS_QUEUE;
+  return is_message_address(meta->key.destination.word[3]) ? MESSAGE_QUEUE : admit(meta);
+}
+
 // Passes on a packet from the wire that the kernel does not translate.
 static __always_inline int pass_on(struct __sk_buff *skb, struct packet_meta *meta) {
   // A flow may outlast the agent that listed its VIP. Its packets then look like those of a foreign tunnel.
@@ -91,7 +99,7 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct packet_meta *me
     int action = hand_over_probe(skb, meta->outer_bytes, meta->outer_is_ipv6);
     return action == SEND_ANSWER ? send_answer(skb, meta) : action;
   }
-  return admit(meta) ? hand_over(skb, 0, FROM_WIRE) : TC_ACT_SHOT;
+  return hand_over_in(skb, queue_of(meta));
 }
 
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {
@@ -138,12 +146,12 @@ SEC("tc") int ananta_sending(struct __sk_buff *skb) {
   return route(skb, &meta, &ip.source, is_tunnel);
 }
 
-// Tap queue 0 is for packets from the wire. Packets from backends, by interface, and oversized packets share the other
-// queues, so that a flood at one interface does not fill all queues.
+// Returns the `enum tap_queue` of a packet that the programs above pass to the agent.
 SEC("socket") int ananta_steering(struct __sk_buff *skb) {
   struct handed_over words;
-  if (bpf_skb_load_bytes(skb, 0, &words, sizeof words) || !(words.from | words.mtu)) return 0;
-  return 1 + bpf_ntohl(words.from) % (TAP_QUEUES - 1);
+  if (bpf_skb_load_bytes(skb, 0, &words, sizeof words) || !(words.from | words.mtu))
+    return skb->mark >= TRACKED_QUEUE && skb->mark < NO_QUEUE ? skb->mark : MESSAGE_QUEUE;
+  return BACKEND_QUEUE + bpf_ntohl(words.from) % (TRACKED_QUEUE - BACKEND_QUEUE);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -26,10 +26,10 @@ enum closed { CLIENT_CLOSED = 1, BACKEND_CLOSED = 2, BOTH_CLOSED = 3 };
 enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
 
 // `endpoint.port`: the flow's actual VIP port, even in a range. `client_port`: the backend may see another one.
-// `closed`: a reset counts for both sides. `is_answered`: the backend has sent its SYN-ACK. `index`, `first_end`: for
-// an outbound flow, its index in the SNAT table and the `end_of` its first packet. `kept_at`: index of its saved SYN
-// (host-returns.h). `number`: see `overflow_state.unlogged`; 0: none. A carried flow has its client's address in
-// `endpoint.at`, and the high byte of its SYN's timestamp in `timestamp_byte`.
+// `closed`: a reset counts for both sides. `is_answered`: the backend has sent its SYN-ACK, or for WITH_AGENT any
+// packet but a reset. `index`, `first_end`: for an outbound flow, its index in the SNAT table and the `end_of` its
+// first packet. `kept_at`: index of its saved SYN (host-returns.h). `number`: see `overflow_state.unlogged`; 0: none. A
+// carried flow has its client's address in `endpoint.at`, and the high byte of its SYN's timestamp in `timestamp_byte`.
 struct pending_flow {
   struct endpoint_key endpoint;
   __u32 begun, cookie, number;
@@ -99,10 +99,10 @@ static __always_inline struct endpoint *endpoint_of_flow(const struct served *se
 }
 
 // Records that the agent handles the flow with this key.
-static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage) {
+static __always_inline void leave_to_agent(const struct flow_key *inside, enum stage stage, bool is_answered) {
   struct pending_flow *left = room_for(FOR_PENDING_FLOW);
   if (!left) return;
-  *left = (struct pending_flow){.stage = stage};
+  *left = (struct pending_flow){.stage = stage, .is_answered = is_answered};
   bpf_map_update_elem(&pending_flows, inside, left, BPF_ANY);
 }
 
@@ -120,6 +120,14 @@ static __always_inline bool begins_log(struct pending_flow *pending, bool has_ro
 static __always_inline bool is_established(const struct packet_meta *meta, const struct pending_flow *pending) {
   return pending->number ||
          (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
+}
+
+// False if a client's packet may be part of a flood, which may also have made its entry. `is_first`: a SYN or datagram.
+static __always_inline bool is_tracked(const struct packet_meta *meta, const struct pending_flow *pending,
+                                       bool is_first) {
+  if (pending->stage == WITH_AGENT) return pending->closed || (pending->is_answered && !is_first);
+  if (pending->stage < UNLOGGED) return true;
+  return is_of_client(pending, meta) && (pending->stage == LOGGED || is_established(meta, pending));
 }
 
 // True for a client's reset that is far from its last segment, so that the backend will ignore it (RFC 5961). False if
@@ -183,10 +191,11 @@ static inline __noinline int track_other_flow(const struct packet_meta *meta) {
       bpf_map_delete_elem(&pending_flows, &meta->key); // the rate limit for untracked flows applies again
     return 0;
   }
+  if (pending && pending->stage == WITH_AGENT) pending->is_answered = true;
   bool begins = !is_of_tcp(meta) || starts_tcp_flow(meta->tcp_flags);
   // A datagram may be a late reply, so it changes no pending flow. A SYN-ACK may answer a flood, so it adds no entry.
   if (pending && pending->stage >= UNLOGGED && !is_of_tcp(meta)) return 0;
   bool is_change = begins ? !pending || pending->stage != OUTBOUND : !pending && !(meta->tcp_flags & TCP_SYN);
-  if (is_change) leave_to_agent(&meta->key, begins ? OUTBOUND : WITH_AGENT);
+  if (is_change) leave_to_agent(&meta->key, begins ? OUTBOUND : WITH_AGENT, true);
   return 0;
 }

@@ -1,7 +1,7 @@
 /**
  * The tap device between a Host Agent and the programs at its interfaces (`host.bpf.c`).
  *
- *     `hand_over` --> a queue for the wire, others for backends --> pipeline
+ *     `hand_over` --> queues for the wire and for backends --> pipeline
  *     send --> `ananta_sending` --> a NIC, or back into this server
  *
  * Packets that the agent sends are routed like those of offloaded flows (`host-routes.h`), so the kernel resolves
@@ -15,8 +15,8 @@ import { TapDevice } from "../../../lib/linux/ports/tap-device.js";
 import { type ErrorSources, TooLongPackets } from "./too-long-packets.js";
 
 const TAP = "ananta-wire";
-/** Number of queues of the tap device, as in `host-routes.h`. */
-const TAP_QUEUES = 8;
+/** Numbers of queues, as in `enum tap_queue` of `host-routes.h`. */
+const QUEUES = { regular: 9, floodable: 3 };
 /** Maximum number of ICMP errors per second, as Linux sends by default (`icmp_msgs_per_sec`). */
 const ERRORS_PER_SECOND = 1_000;
 
@@ -26,7 +26,7 @@ export type HandedOver = (batch: PacketBatch, how: Segmentation, from: number) =
 export class WirePort implements Port {
   /** Addresses of this server for ICMP errors. */
   sources: ErrorSources = { ipv4: null, ipv6: null };
-  readonly tap = new TapDevice(TAP, TAP_QUEUES);
+  readonly tap = new TapDevice(TAP, QUEUES);
   readonly #nowMs: () => number;
   readonly #limit = new TokenBucket(ERRORS_PER_SECOND, ERRORS_PER_SECOND);
   readonly #packets = new TooLongPackets();

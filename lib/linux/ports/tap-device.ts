@@ -38,8 +38,11 @@ const TCA_KIND = 1;
 const NAME_BYTES = 16;
 /** Maximum number of packets that wait in each queue while this process is busy. */
 export const QUEUE_PACKETS = 4_096;
-/** Number of packets that are read from one queue before the event loop goes on. */
-const PACKETS_PER_TURN = 2_048;
+/**
+ * Numbers of packets that are read from one queue before the event loop goes on. Queues that clients can flood get
+ * less, so that the others wait little, and are read faster than the backends' replies to three floods fill them.
+ */
+const PACKETS_PER_TURN = { regular: 2_048, floodable: 512 };
 /** Capacity of a receive batch. It has room for the longest packet. */
 const BATCH = { packets: 256, bytes: 1 << 19 };
 /** Offset in a frame of the last four bytes of the source MAC address. They hold its `PacketBatch.tags` value. */
@@ -63,14 +66,15 @@ export class TapDevice {
   #dropped = 0;
   #readBefore = 0;
 
-  /** Throws if another process has a device of this name, or if the kernel supports none. */
-  constructor(name: string, queueCount = 1) {
+  /** Regular queues come first. Throws if another process has a device of this name, or the kernel supports none. */
+  constructor(name: string, { regular, floodable } = { regular: 1, floodable: 0 }) {
     this.#name = name;
-    const flags = IFF_TAP | IFF_NO_PI | IFF_VNET_HDR | (queueCount > 1 ? IFF_MULTI_QUEUE : 0);
-    const queues: [TapQueue, ...TapQueue[]] = [new TapQueue(name, flags | IFF_TUN_EXCL)];
+    const flags = IFF_TAP | IFF_NO_PI | IFF_VNET_HDR | (regular + floodable > 1 ? IFF_MULTI_QUEUE : 0);
+    const queues: [TapQueue, ...TapQueue[]] = [new TapQueue(name, flags | IFF_TUN_EXCL, "regular")];
     this.#queues = queues;
     try {
-      while (queues.length < queueCount) queues.push(new TapQueue(name, flags));
+      while (queues.length < regular + floodable)
+        queues.push(new TapQueue(name, flags, queues.length < regular ? "regular" : "floodable"));
       // The argument is the value itself, not a pointer.
       checked("TUNSETOFFLOAD", ioctl(queues[0].fd, TUNSETOFFLOAD, BigInt(TAKES_SEGMENTS)));
       this.index = ifNameToIndex(name);
@@ -137,13 +141,15 @@ export class TapDevice {
 class TapQueue {
   readonly fd: number;
   packetsRead = 0;
+  readonly #packetsPerTurn: number;
   readonly #words = new Int32Array(2);
   readonly #in = new Uint8Array(FRAME_BYTES_MAX);
   readonly #view = new DataView(this.#in.buffer);
   /** Length of a frame in `#in` that did not belong to the last batch; 0: none. */
   #kept = 0;
 
-  constructor(name: string, flags: number) {
+  constructor(name: string, flags: number, kind: keyof typeof PACKETS_PER_TURN) {
+    this.#packetsPerTurn = PACKETS_PER_TURN[kind];
     this.fd = openSync("/dev/net/tun", constants.O_RDWR | constants.O_NONBLOCK);
     const request = new DataView(new ArrayBuffer(40)); // struct ifreq
     new TextEncoder().encodeInto(name, new Uint8Array(request.buffer, 0, NAME_BYTES - 1));
@@ -158,7 +164,7 @@ class TapQueue {
 
   /** Reads for one turn of the event loop. It leaves no frame in `#in`, because polling would not report that frame. */
   drain(batch: PacketBatch, how: Segmentation, take: TakePackets): void {
-    const end = this.packetsRead + PACKETS_PER_TURN;
+    const end = this.packetsRead + this.#packetsPerTurn;
     for (let hasMore = true; hasMore && (this.packetsRead < end || this.#kept > 0);) {
       hasMore = this.#receive(batch, how, this.packetsRead < end ? batch.freePackets : 1);
       if (batch.count > 0) take(batch, how, this.#words[0]!, this.#words[1]!);

@@ -4,15 +4,19 @@ import type { HostNetwork } from "../../../lib/linux/network/host-network.js";
 import type { NetworkView } from "../../../lib/linux/network/network-view.js";
 import { cutSegments } from "../../../lib/linux/ports/cut-segments.js";
 import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device.js";
+import type { MuxProgram } from "../mux-program.js";
 
 const TAP = "ananta-mux";
+/** The program that chooses among the queues: one for messages, and `CLIENT_QUEUES` of `mux.bpf.c`. */
+export const STEERING = "ananta_mux_tap";
+const QUEUES = { regular: 1, floodable: 7 };
 /** Capacity of the batch for the segments of one GSO packet: enough for 64 KiB in small segments. */
 const SEGMENTS = { packets: 1_024, bytes: 1 << 19 };
 
 export class MuxTap {
   /** Number of GSO packets that were dropped because they had too many segments. */
   notCut = 0;
-  #device = new TapDevice(TAP);
+  #device = new TapDevice(TAP, QUEUES);
   readonly #take: TakePackets;
   readonly #segments = new PacketBatch(SEGMENTS);
   readonly #lost = { queue_full: 0, not_sent: 0 };
@@ -29,21 +33,23 @@ export class MuxTap {
     this.#device.start(this.#take);
   }
 
-  get index(): number {
-    return this.#device.index;
+  /** Lets these programs pass their packets to the device. */
+  serve(program: MuxProgram): void {
+    this.#device.steerBy(program.object.program(STEERING));
+    program.tap = this.#device.index;
   }
 
-  /** Number of packets that have found the queue full. */
+  /** Number of packets that have found their queue full. */
   get queueFull(): number {
     this.#device.takeLost(this.#lost);
     return this.#lost.queue_full;
   }
 
-  /** Sets the device up again if it is down. Returns true if it had to be recreated, which changes its index. */
+  /** Sets the device up again if it is down. Returns true if it had to be recreated, and needs `serve`. */
   restore(view: NetworkView): boolean {
     if (this.#device.restore(view) === null) return false;
     const before = this.#device;
-    this.#device = new TapDevice(TAP);
+    this.#device = new TapDevice(TAP, QUEUES);
     this.#device.start(this.#take);
     before.close();
     return true;

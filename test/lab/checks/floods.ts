@@ -3,21 +3,22 @@
  * same computer also does the work of hosts and backends, so only a flood that ends behind the MUX is surely fast
  * enough to count as one there.
  */
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import type { Ipv4 } from "../../../lib/core/brands.js";
 import { parseIpv4 } from "../../../lib/core/address.js";
 import { buildTcpPacket, buildUdpPacket } from "../../../lib/packet/build.js";
 import { TCP_ACK, TCP_SYN } from "../../../lib/packet/tcp.js";
+import { asFirstFragment } from "../../packet/first-fragment.js";
 import type { Requests } from "../programs/returning-clients.js";
 import { ananta } from "../site/ananta.js";
 import { labProgram, Program, sleep } from "../site/commands.js";
 import { pool, vip } from "../site/objects.js";
 import { APP, CONTAINER, inFolder, SECOND_CONTAINER } from "../site/plan.js";
-import { stopProcess } from "../site/processes.js";
+import { logFile, pidOf, stopProcess } from "../site/processes.js";
 import { untilRouted } from "../site/router.js";
 import { startWeb } from "../site/services.js";
-import { muxNumbers } from "../site/size.js";
+import { managerNumbers, muxNumbers } from "../site/size.js";
 import { ROUTERS } from "../site/switched.js";
 import { type Check, defer, expect } from "./check.js";
 import { captureFor } from "./syns.js";
@@ -34,22 +35,32 @@ const CHANGE_MS = 1_500;
 
 type Ends = Pick<Parameters<typeof buildUdpPacket>[0], "source" | "destination" | "sourcePort">;
 
-/** `beginsFlows`: the MUX is to find the VIP flooded. */
+/** `beginsFlows`: the MUX is to find the VIP flooded. `reachesMux`: its process gets every packet. */
 const FLOODS = [
   {
     what: "SYNs",
     beginsFlows: true,
+    reachesMux: false,
     build: (ends: Ends) => buildTcpPacket({ ...ends, destinationPort: 80, flags: TCP_SYN }),
   },
   {
     what: "datagrams",
     beginsFlows: true,
+    reachesMux: false,
     build: (ends: Ends) => buildUdpPacket({ ...ends, destinationPort: 5_201, payload: new Uint8Array(18) }),
   },
   {
     what: "ACKs",
     beginsFlows: false,
+    reachesMux: false,
     build: (ends: Ends) => buildTcpPacket({ ...ends, destinationPort: 80, flags: TCP_ACK }),
+  },
+  {
+    what: "fragments",
+    beginsFlows: false,
+    reachesMux: true,
+    build: (ends: Ends) =>
+      asFirstFragment(buildUdpPacket({ ...ends, destinationPort: 5_201, payload: new Uint8Array(24) })),
   },
 ] as const;
 
@@ -93,9 +104,24 @@ const END_BEHIND_MUX = `chain flood {
 const steerFlows = (processors: number): string =>
   `for file in /sys/class/net/*/queues/rx-*/rps_cpus; do echo ${2 ** processors - 1} > "$file"; done`;
 
+/** Leaves the first MUX about a fifth of the processor that sends the flood, so that it reads less than arrives. */
+function starveMux(): Promise<void> {
+  const pid = String(pidOf("mux1"));
+  const schedule = (processors: string, nice: number): string =>
+    `taskset -pc ${processors} ${pid} && renice -n ${nice} -p ${pid} && ` +
+    `{ [ ! -e /proc/${pid}/autogroup ] || echo ${nice} > /proc/${pid}/autogroup; }`;
+  return changeServer("mux1", schedule("0", 6), schedule(`0-${availableParallelism() - 1}`, 0));
+}
+
+/** Returns how often the Managers have declared a host dead. */
+const hostDeaths = (): number =>
+  managerNumbers()
+    .flatMap((n) => readFileSync(logFile(`manager${n}`), "utf8").split("\n"))
+    .filter((line) => line.includes("a host does not answer")).length;
+
 const CASES = FLOODS.flatMap((flood) => [true, false].map((endsEarly) => ({ ...flood, endsEarly })));
 
-export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, endsEarly }, index) => ({
+export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, reachesMux, build, endsEarly }, index) => ({
   onlyWithAll: "needs an idle machine",
   title:
     `No request fails in a flood of ${what} up to the ${endsEarly ? "MUX" : "backends"}, ` +
@@ -116,6 +142,8 @@ export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, e
     const clients = new Program("client", `${labProgram("returning-clients")} ${address} ${20_000 + 100 * index} 20`);
     await sleep(CHANGE_MS);
     const before = await metric("mux1", "ananta_mux_flood_packets_total");
+    const deathsBefore = hostDeaths();
+    if (reachesMux && endsEarly) await starveMux();
     const replay = new Program(
       "neighbour",
       `taskset -c 0 tcpreplay -i eth0 --topspeed --preload-pcap --loop 0 ${file}`,
@@ -131,10 +159,12 @@ export const floods: readonly Check[] = CASES.map(({ what, beginsFlows, build, e
     const { served, late, failures } = (await clients.ask()) as Requests;
     const isInStatus = status.includes(`${address} is flooded`);
     const isTold = isFlooded === beginsFlows && isInStatus === beginsFlows;
+    const deaths = hostDeaths() - deathsBefore;
     return expect(
-      failures.length === 0 && served > 1_000 && (isTold || !endsEarly),
+      failures.length === 0 && deaths === 0 && served > 1_000 && (isTold || !endsEarly),
       `${rate} packets/s, ${flows} in flood mode; metric and status say so: ${isFlooded}, ${isInStatus}; ` +
-        `${served} requests served, ${late} late, failed: ${failures.slice(0, 5).join(", ") || "none"}`,
+        `${deaths} hosts declared dead; ${served} requests served, ${late} late, ` +
+        `failed: ${failures.slice(0, 5).join(", ") || "none"}`,
     );
   },
 }));
