@@ -66,9 +66,7 @@ const ownerText = (found: OwnedPorts | undefined): string =>
   found === undefined ? "nobody's" : `${found.state} by ${found.dip}`;
 
 function index(blocks: readonly OwnedPorts[]): ReadonlyMap<string, OwnedPorts> {
-  const owners = new Map<string, OwnedPorts>();
-  for (const block of blocks) for (const range of rangesOf(block)) owners.set(rangeKey(block, range), block);
-  return owners;
+  return new Map(blocks.flatMap((block) => rangesOf(block).map((range) => [rangeKey(block, range), block] as const)));
 }
 
 /** Record of the answers to the clients of one workload, in order. */

@@ -110,11 +110,8 @@ export function muxesOf(status: SiteStatus): readonly MuxView[] {
 
 /** Returns the hosts with an open stream to any replica. */
 export function connectedHosts(status: SiteStatus): ReadonlySet<string> {
-  const names = new Set<string>();
-  for (const replica of status.replicas) {
-    for (const host of replica?.hosts ?? []) if (host.connectedHere) names.add(host.name);
-  }
-  return names;
+  const hosts = status.replicas.flatMap((replica) => replica?.hosts ?? []);
+  return new Set(hosts.filter((host) => host.connectedHere).map((host) => host.name));
 }
 
 export interface DipPorts {
@@ -131,10 +128,9 @@ export function portsByDip(snat: readonly OwnedPorts[]): readonly DipPorts[] {
   for (const block of snat) {
     if (block.state !== "owned") continue;
     const key = `${block.dip} ${block.vip}`;
-    const row = rows.get(key) ?? { dip: block.dip, host: block.host, vip: block.vip, tcpPorts: 0, udpPorts: 0 };
+    const row = rows.getOrInsert(key, { dip: block.dip, host: block.host, vip: block.vip, tcpPorts: 0, udpPorts: 0 });
     if (block.protocol === "tcp") row.tcpPorts += block.count * 8;
     else row.udpPorts += block.count * 8;
-    rows.set(key, row);
   }
   return [...rows.values()].sort((a, b) => (a.dip === b.dip ? (a.vip < b.vip ? -1 : 1) : a.dip < b.dip ? -1 : 1));
 }

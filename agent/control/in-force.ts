@@ -17,7 +17,7 @@
  *      deleted, and is back in the view when the VIP is created again. Declaring too many ranges is harmless, because
  *      the welcome refuses those of others.
  */
-import type { DipId, IpAddress, LogIndex } from "../../lib/core/brands.js";
+import type { LogIndex } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Tables } from "../../lib/dataplane/contract.js";
 import type { HostChange, HostItem, HostRangeItem } from "../../lib/dataplane/host-items.js";
@@ -184,8 +184,7 @@ export class InForce {
   }
 
   #rangesToHold(batch: readonly Work[]): readonly HeldRange[] {
-    const dips = new Map<DipId, { readonly tenant: string; readonly address: IpAddress }>();
-    for (const dip of this.view.allDips()) dips.set(dip.dipId, dip);
+    const dips = new Map(Array.from(this.view.allDips(), (dip) => [dip.dipId, dip]));
     const wanted: HostRangeItem[] = [];
     const resumed: HeldRange[] = [];
     for (const work of batch) {

@@ -151,10 +151,8 @@ export class OpenRequests {
 
   /** Longest time in ms for which a request has been without an answer after both replicas received it. */
   longestOpenMs(nowMs: number): number {
-    let longest = 0;
-    for (const { copiedAtMs } of this.#open.values())
-      if (copiedAtMs !== null) longest = Math.max(longest, nowMs - copiedAtMs);
-    return longest;
+    const waits = this.#open.values().map(({ copiedAtMs }) => (copiedAtMs === null ? 0 : nowMs - copiedAtMs));
+    return waits.reduce((longest, ms) => Math.max(longest, ms), 0);
   }
 
   /** Assigns sequence numbers to waiting requests, as far as the session and the windows allow (Q2, Q4). */

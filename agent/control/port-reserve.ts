@@ -129,8 +129,7 @@ export class PortReserve {
   setReserveSizes(reserves: readonly StandingReserve[]): void {
     const standing = new Map<string, Map<number, number>>();
     for (const { dipId, protocol, ports, groupId = 0 } of reserves) {
-      const key = name(dipId, protocol);
-      standing.set(key, (standing.get(key) ?? new Map<number, number>()).set(groupId, ports));
+      standing.getOrInsertComputed(name(dipId, protocol), () => new Map()).set(groupId, ports);
     }
     this.#standing = standing;
     for (const account of this.#accounts.values()) account.awaitsStanding = false;
@@ -280,8 +279,7 @@ export class PortReserve {
 /** Pause that follows a refusal of the account's last request. */
 function pauseOf({ groupId, requestPauses, releasePause }: Account, kind: RequestKind): Pause {
   if (kind === "release") return releasePause;
-  const pause = requestPauses.getOrInsertComputed(groupId, () => ({ untilMs: 0, refusals: 0 }));
-  return pause;
+  return requestPauses.getOrInsertComputed(groupId, () => ({ untilMs: 0, refusals: 0 }));
 }
 
 const name = (dipId: number, protocol: number): string => `${dipId}/${protocol}`;

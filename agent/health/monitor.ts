@@ -124,21 +124,17 @@ export class HealthMonitor {
   }
 
   get hasPending(): boolean {
-    for (const member of this.#members.values())
-      if (member.verdict === "pending" && member.removedMs === null) return true;
-    return false;
+    return this.#members.values().some(({ verdict, removedMs }) => verdict === "pending" && removedMs === null);
   }
 
   /** Time in ms at which the next attempt starts; 0 while one runs. */
   get dueMs(): number {
-    let dueMs = Infinity;
-    for (const { attempt, nextMs } of this.#members.values()) dueMs = Math.min(dueMs, attempt === 0 ? nextMs : 0);
-    return dueMs;
+    const times = this.#members.values().map(({ attempt, nextMs }) => (attempt === 0 ? nextMs : 0));
+    return times.reduce((first, ms) => Math.min(first, ms), Infinity);
   }
 
   get hasFormer(): boolean {
-    for (const { removedMs } of this.#members.values()) if (removedMs !== null) return true;
-    return false;
+    return this.#members.values().some(({ removedMs }) => removedMs !== null);
   }
 
   /** Replaces this host's checks. Unchanged ones continue. A changed one restarts, and its member keeps its verdict. */

@@ -37,10 +37,7 @@ export function neighbourSources(
   const sources = new Map<IpAddress, NeighbourSource>();
   const used = new Set<IpAddress>();
   const known = new Map<LinkAddress, NeighbourSource | null>();
-  const sourceAt = (own: LinkAddress): NeighbourSource | null => {
-    if (!known.has(own)) known.set(own, sourceIn(view, own));
-    return known.get(own) ?? null;
-  };
+  const sourceAt = (own: LinkAddress) => known.getOrInsertComputed(own, () => sourceIn(view, own));
   const addresses = new Map(view.addresses.map((own) => [own.address, own]));
   for (const { address } of dips.filter(({ nic }) => nic === null)) {
     const subnets = [addresses.get(address) ?? [], view.addressesAt(uplink)].flat();

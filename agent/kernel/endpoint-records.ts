@@ -76,9 +76,7 @@ export function statsIndexes(endpoints: readonly KernelEndpoint[]): readonly num
   const refs = new Map<string, number>();
   return endpoints.map(({ vipId, dipId, protocol, range }, at) => {
     if (range === undefined) return at;
-    const name = `${vipId} ${dipId} ${protocol} ${range.start}`;
-    if (!refs.has(name)) refs.set(name, at);
-    return refs.get(name)!;
+    return refs.getOrInsert(`${vipId} ${dipId} ${protocol} ${range.start}`, at);
   });
 }
 

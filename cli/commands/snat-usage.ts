@@ -81,8 +81,7 @@ function usageRows(shares: readonly ananta.v1.SnatShare[], by: By): readonly Usa
       tenant: [share.tenant, protocol],
       dip: [share.vip, protocol, share.tenant, share.dip, share.host],
     };
-    const row = rows.get(names[by].join(" ")) ?? emptyRow(names[by]);
-    rows.set(names[by].join(" "), row);
+    const row = rows.getOrInsertComputed(names[by].join(" "), () => emptyRow(names[by]));
     row.dips += 1;
     row.owned += share.owned;
     row.guaranteed += share.guaranteed;

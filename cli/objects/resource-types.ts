@@ -70,8 +70,7 @@ export interface Target {
 
 /** Parses "vips", "vips,pools", "vip web api" and "vip/web pool/web". Repeated targets are returned once. */
 export function parseTargets(words: readonly string[]): readonly Target[] {
-  const targets = new Map<string, Target>();
-  for (const target of targetsIn(words)) targets.set(`${target.type.name}/${target.name ?? ""}`, target);
+  const targets = new Map(targetsIn(words).map((target) => [`${target.type.name}/${target.name ?? ""}`, target]));
   return [...targets.values()];
 }
 

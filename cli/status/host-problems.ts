@@ -25,8 +25,7 @@ export function hostProblems(hosts: readonly HostRow[]): readonly string[] {
     const fault = hostFault(host);
     if (fault === "") continue;
     const text = host.silent ? `${fault}; its DIPs get no new connections` : fault;
-    if (!names.has(text)) names.set(text, []);
-    names.get(text)?.push(host.name);
+    names.getOrInsert(text, []).push(host.name);
   }
   return [...names].map(([text, all]) => {
     const more = all.length > HOSTS_NAMED_MAX ? ` and ${all.length - HOSTS_NAMED_MAX} more hosts` : "";

@@ -25,9 +25,8 @@ export function unmetNeeds({ kind, spec }: ObjectSpec, level: number): readonly 
       follow(record, need.field.split("."), (place) => {
         if (!isStated(place) || need.isMet(record.value, { value: place.value, level })) return;
         const name = String(pathOf(place).filter((key) => typeof key === "string"));
-        const known = unmet.get(name) ?? { first: place, need, count: 0 };
+        const known = unmet.getOrInsert(name, { first: place, need, count: 0 });
         if (known.need === need) known.count++;
-        unmet.set(name, known);
       });
     for (const [name, inner] of Object.entries(record.field.fields))
       if (hasNeeds(inner)) follow(record, [name], (place) => eachRecord(place, visit));

@@ -50,8 +50,7 @@ export const oncePerScrape =
   <Result>(read: () => Result) =>
   (): Result => {
     if (scrapeResults === null) return read();
-    if (!scrapeResults.has(read)) scrapeResults.set(read, read());
-    return scrapeResults.get(read) as Result;
+    return scrapeResults.getOrInsertComputed(read, () => read()) as Result;
   };
 
 export class Metrics {

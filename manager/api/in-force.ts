@@ -51,8 +51,7 @@ function inForce(replica: ReplicaView, outcomes: readonly ObjectOutcome[], goneA
     if (!hasMuxes) return true; // there is nothing to wait for; `whenInForce` returns false
     if (object === null) {
       if (!state.isWhole) return false; // the object is removed by an entry that is not completely applied yet
-      const index = goneAt.get(objectKey(ref)) ?? state.appliedIndex;
-      goneAt.set(objectKey(ref), index);
+      const index = goneAt.getOrInsert(objectKey(ref), state.appliedIndex);
       return muxSafeIndex.value >= index;
     }
     if (object.deleting) return false;

@@ -122,9 +122,7 @@ export class AgentStreams {
   }
 
   connectedHosts(): ReadonlySet<HostId> {
-    const hosts = new Set<HostId>();
-    for (const { hostId } of this.#sessions) if (hostId !== null) hosts.add(hostId);
-    return hosts;
+    return new Set([...this.#sessions].flatMap(({ hostId }) => hostId ?? []));
   }
 
   /** Asks those of the hosts that have a stream here about their captures. Late answers are left out. */

@@ -98,9 +98,7 @@ export class EffectLog {
 
   /** Returns the hosts whose view changed in (after, upTo]. */
   hostsChanged(after: LogIndex, upTo: LogIndex): Set<HostId> {
-    const hosts = new Set<HostId>();
-    for (const batch of this.#between(after, upTo)) for (const host of batch.hostChanges.keys()) hosts.add(host);
-    return hosts;
+    return new Set(Iterator.from(this.#between(after, upTo)).flatMap((batch) => batch.hostChanges.keys()));
   }
 
   *#between(after: LogIndex, upTo: LogIndex): Iterable<Effects> {
@@ -119,7 +117,5 @@ export class EffectLog {
 }
 
 function changesOf({ muxChanges, hostChanges }: Effects): number {
-  let count = muxChanges.length;
-  for (const changes of hostChanges.values()) count += changes.length;
-  return count;
+  return hostChanges.values().reduce((sum, changes) => sum + changes.length, muxChanges.length);
 }

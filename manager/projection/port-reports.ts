@@ -101,9 +101,8 @@ export class PortReports {
         throw new AnantaError("INVALID_ARGUMENT", `${where}: ${inUse + onHold} ports; a VIP has ${PORTS_MAX}`);
       const dipId = line.dipId as DipId;
       if (line.busiestInUse > 0) {
-        const dip = busy.get(`${dipId}/${protocol}`) ?? { dipId, protocol, busiest: new Map<IpAddress, Busiest>() };
+        const dip = busy.getOrInsertComputed(`${dipId}/${protocol}`, () => ({ dipId, protocol, busiest: new Map() }));
         dip.busiest.set(vip, busiestOf(line, where));
-        busy.set(`${dipId}/${protocol}`, dip);
       }
       return [keyOf({ vip, protocol, dipId }), { inUse, onHold }] as const;
     });

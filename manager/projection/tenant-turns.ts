@@ -48,16 +48,12 @@ export class TenantTurns {
 
   /** Number of windows that wait for a turn. */
   get waitingCount(): number {
-    let count = 0;
-    for (const { queue } of this.#tenants.values()) count += queue.size;
-    return count;
+    return this.#tenants.values().reduce((sum, { queue }) => sum + queue.size, 0);
   }
 
   /** Counts a new window of the tenant. `leave` must follow. */
   join(name: string): TenantLoad {
-    let tenant = this.#tenants.get(name);
-    if (tenant === undefined)
-      this.#tenants.set(name, (tenant = { name, requestCount: 0, windowCount: 0, queue: new Set() }));
+    const tenant = this.#tenants.getOrInsert(name, { name, requestCount: 0, windowCount: 0, queue: new Set() });
     tenant.windowCount++;
     return tenant;
   }

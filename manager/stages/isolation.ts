@@ -129,11 +129,10 @@ function excessesOf(reports: readonly OverloadReport[]): ReadonlyMap<VipId, Exce
     if (!report.isOverloaded) continue;
     for (const { vipId, packetsPerSecond, share } of report.topTalkers) {
       if (packetsPerSecond < share * EXCESS_MIN || packetsPerSecond <= share) continue;
-      const excess = excesses.get(vipId) ?? { reports: [], packetsPerSecond: 0, share: 0 };
+      const excess = excesses.getOrInsert(vipId, { reports: [], packetsPerSecond: 0, share: 0 });
       excess.reports.push(report);
       excess.packetsPerSecond += packetsPerSecond;
       excess.share += share;
-      excesses.set(vipId, excess);
     }
   }
   return excesses;

@@ -81,9 +81,7 @@ export class OverloadBackoffs {
   }
 
   #soonest(): number {
-    let next = Infinity;
-    for (const backoff of this.#backoffs.values()) next = Math.min(next, forgottenAtMs(backoff));
-    return next;
+    return this.#backoffs.values().reduce((next, backoff) => Math.min(next, forgottenAtMs(backoff)), Infinity);
   }
 
   /** All records in order of id. */

@@ -197,8 +197,7 @@ export class VipMap {
 
   /** Pools that the VIP names in `spec` or `active`, each once. A pool is stored before a VIP that names it. */
   poolsNamedBy(vip: VipObject): readonly PoolObject[] {
-    const names = new Set<string>();
-    for (const spec of versionsOf(vip)) for (const name of poolNames(spec)) names.add(name);
+    const names = new Set(versionsOf(vip).flatMap(poolNames));
     return [...names].map((name) => {
       const pool = this.pool(vip.ref.tenant, name);
       assert(pool !== null, "a pool that a VIP names is stored");

@@ -62,8 +62,7 @@ export class WatchedItems {
   }
 
   peerNamed(name: string): MuxPeerItem | null {
-    for (const peer of this.#peers.values()) if (peer.name === name) return peer;
-    return null;
+    return this.#peers.values().find((peer) => peer.name === name) ?? null;
   }
 
   /** Names of the pool's members. */

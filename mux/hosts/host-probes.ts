@@ -164,15 +164,12 @@ export class HostProbes {
 
   /** True while a host that counts as good has never answered, or has an agent that is late or absent. */
   get hasLateAgents(): boolean {
-    for (const { isKnown, verdict, agent } of this.#hosts.values())
-      if (verdict === "good" && (!isKnown || agent !== "working")) return true;
-    return false;
+    return this.#hosts.values().some((host) => host.verdict === "good" && (!host.isKnown || host.agent !== "working"));
   }
 
   /** True while all hosts answer all probes. One tick in each round of probes is then enough. */
   get isSettled(): boolean {
-    for (const host of this.#hosts.values()) if (!host.isSound) return false;
-    return true;
+    return this.#hosts.values().every((host) => host.isSound);
   }
 
   /**
@@ -247,9 +244,8 @@ export class HostProbes {
   }
 
   #hearsGoodHost(nowMs: number): boolean {
-    for (const { isKnown, verdict, heardAtMs } of this.#hosts.values())
-      if (isKnown && verdict === "good" && nowMs - heardAtMs <= REACH_MS) return true;
-    return false;
+    const good = this.#hosts.values().filter(({ isKnown, verdict }) => isKnown && verdict === "good");
+    return good.some(({ heardAtMs }) => nowMs - heardAtMs <= REACH_MS);
   }
 
   /** The next probe of the host with its outer addresses; null: the host has no locator. */

@@ -112,9 +112,8 @@ export class Routes implements KernelRoutes {
 
   /** Smallest MTU in bytes of the next hops in use. */
   get mtuBytes(): number {
-    let least = Infinity;
-    for (const { hops } of this.#destinations.values()) for (const hop of hops) least = Math.min(least, hop.mtuBytes);
-    return least;
+    const all = this.#destinations.values().flatMap(({ hops }) => hops);
+    return all.reduce((least, hop) => Math.min(least, hop.mtuBytes), Infinity);
   }
 
   find(a: number, b: number, c: number, d: number): number {

@@ -138,9 +138,7 @@ export class Endpoint {
   }
 
   get connectionCount(): number {
-    let count = 0;
-    for (const peers of this.#connections.values()) count += peers.size;
-    return count;
+    return this.#connections.values().reduce((sum, peers) => sum + peers.size, 0);
   }
 
   receive(packet: Uint8Array, nowMs: number): void {
@@ -282,9 +280,8 @@ export class Endpoint {
         this.#end(connection, "reset");
       },
     };
-    const peers = this.#connections.get(tuple.sourcePort) ?? new Map<string, Connection>();
+    const peers = this.#connections.getOrInsertComputed(tuple.sourcePort, () => new Map());
     peers.set(peerKey(tuple.destination, tuple.destinationPort), connection);
-    this.#connections.set(tuple.sourcePort, peers);
     return connection;
   }
 

@@ -86,8 +86,7 @@ export class Supervisor {
   }
 
   nameOf(pid: number): string | null {
-    for (const [name, { state }] of this.#children) if (state.kind === "running" && state.pid === pid) return name;
-    return null;
+    return [...this.#children].find(([, { state }]) => state.kind === "running" && state.pid === pid)?.[0] ?? null;
   }
 
   startAll(): void {

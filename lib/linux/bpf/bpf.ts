@@ -115,8 +115,7 @@ export class BpfObject {
    */
   program(name: string): number {
     const take = ({ programs }: Parts): number => duplicate(programFd(this.#named(programs, name)));
-    const fd = this.#programs.getOrInsertComputed(name, () => this.#load(name, this.#maps, {}, take));
-    return fd;
+    return this.#programs.getOrInsertComputed(name, () => this.#load(name, this.#maps, {}, take));
   }
 
   map(name: string): BpfMap {

@@ -38,9 +38,7 @@ export function tooManyDips(state: State, added: number): number | null {
 
 /** Number of DIPs that a host runs or a pool names. O(all DIPs). */
 function dipsInUse(state: State): number {
-  let count = 0;
-  for (const dip of state.dips.all()) if (dip.hostId !== null || dip.pools.size > 0) count++;
-  return count;
+  return state.dips.all().filter((dip) => dip.hostId !== null || dip.pools.size > 0).length;
 }
 
 export function checkLimits(request: ObjectRequest): void {
@@ -113,9 +111,8 @@ function checkMembers(request: ObjectRequest): void {
 /** Number of agentless members in the specs of all pools after the request. */
 export function agentlessAfter(request: ObjectRequest): number {
   const { agentlessPools, objects } = request.state;
-  const specs = new Map<string, BackendPoolSpec>();
-  for (const { ref, spec } of [...agentlessPools].flatMap((id) => objects.poolById(id) ?? []))
-    specs.set(objectKey(ref), spec);
+  const stored = [...agentlessPools].flatMap((id) => objects.poolById(id) ?? []);
+  const specs = new Map(stored.map(({ ref, spec }) => [objectKey(ref), spec]));
   for (const { object, spec } of changedPools(request)) specs.set(objectKey(object.request.ref), spec);
   return [...specs.values()].reduce((sum, spec) => sum + agentlessMembers(spec).length, 0);
 }

@@ -125,6 +125,5 @@ const firstOfFamily = new WeakMap<BackendPoolSpec, ReadonlyMap<AddressFamily, Ip
 export function memberOfOtherFamily(spec: BackendPoolSpec, family: AddressFamily): IpAddress | null {
   const find = () => new Map([...spec.members].reverse().map(({ dip }) => [familyOf(dip), dip]));
   const first = firstOfFamily.getOrInsertComputed(spec, find);
-  for (const [other, dip] of first) if (other !== family) return dip;
-  return null;
+  return first.values().find((dip) => familyOf(dip) !== family) ?? null;
 }

@@ -55,10 +55,7 @@ export class ItemGroup<Item> {
   /** Reports the differences, and returns the items that count. */
   #update(items: readonly Item[], sink: ItemSink<Item>): readonly Item[] {
     const next = new Map<string, Item>();
-    for (const item of items) {
-      const key = this.#keyOf(item);
-      if (!next.has(key)) next.set(key, item);
-    }
+    for (const item of items) next.getOrInsert(this.#keyOf(item), item);
     const held = new Map<string, Item>();
     for (const before of unpacked(this.#items)) {
       const key = this.#keyOf(before);

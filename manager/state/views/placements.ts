@@ -79,9 +79,7 @@ export class Placements {
 
   /** Sorted subnets of a MUX's secondary interfaces that have VIPs. O(placed VIPs). */
   subnetsAt(name: string): readonly string[] {
-    const all = new Set<string>();
-    for (const { subnets } of this.#placed.values())
-      for (const { mux, subnet } of subnets) if (mux === name) all.add(subnet);
-    return [...all].sort();
+    const own = this.#placed.values().flatMap(({ subnets }) => subnets.filter(({ mux }) => mux === name));
+    return [...new Set(own.map(({ subnet }) => subnet))].sort();
   }
 }

@@ -465,10 +465,8 @@ export class Projection {
   }
 
   #fastpathKey(id: HostId): Uint8Array | null {
-    if (this.#muxKey === null) return null;
-    let key = this.#fastpathKeys.get(id);
-    if (key === undefined) this.#fastpathKeys.set(id, (key = fastpathHostKey(this.#muxKey, id)));
-    return key;
+    const muxKey = this.#muxKey;
+    return muxKey === null ? null : this.#fastpathKeys.getOrInsertComputed(id, () => fastpathHostKey(muxKey, id));
   }
 
   /** Returns the view of a host whose items change, and creates it if it is new. */
