@@ -1,4 +1,5 @@
 /** `ananta console`: shows the site in a browser on this machine (docs/reference/diagnostics.md). */
+import { once } from "node:events";
 import { Command } from "commander";
 import { hex } from "../../lib/core/hex.js";
 import { type ConnectionOptions, connectionWords } from "../connection.js";
@@ -48,10 +49,7 @@ async function serve(context: Context, command: Command, run: RunCommand) {
   const used = await server.start();
   context.print(`http://127.0.0.1:${used}/#${token}\n`);
   context.notify("Open this address in a browser on this machine. Whoever has it can read the site. Ctrl-C ends.");
-  await new Promise<void>((resolve) => {
-    if (shell.interrupted.aborted) resolve();
-    shell.interrupted.addEventListener("abort", () => resolve(), { once: true });
-  });
+  if (!shell.interrupted.aborted) await once(shell.interrupted, "abort");
   await server.stop();
   return EXIT.ok;
 }

@@ -3,7 +3,6 @@ import { Command, Option } from "commander";
 import type { Client } from "../../lib/client/client.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import { DEFAULT_TENANT } from "../../lib/objects/kinds.js";
-import type { Timer } from "../../lib/runtime/env.js";
 import { ananta } from "../../proto/gen/wire.js";
 import type { Context } from "../context.js";
 import { type ReadOptions, tenantAsked } from "../reading.js";
@@ -129,10 +128,10 @@ async function follow(context: Context, client: Client, view: View): Promise<Exi
     }
     if (last === null) break;
     context.print(frameOf(context, last, view, problems));
-    let timer: Timer | undefined;
-    const pause = new Promise<void>((wake) => (timer = clock.setTimer(Math.max(0, nextMs - clock.nowMs()), wake)));
-    await unlessAborted(pause, interrupted);
-    timer?.cancel();
+    const pause: PromiseWithResolvers<void> = Promise.withResolvers();
+    const timer = clock.setTimer(Math.max(0, nextMs - clock.nowMs()), pause.resolve);
+    await unlessAborted(pause.promise, interrupted);
+    timer.cancel();
   }
   return EXIT.ok;
 }

@@ -161,26 +161,22 @@ export class GrpcServer implements Server {
     this.setServing(false);
     this.#listener?.stop();
     this.#http?.stop(this.#stoppingError());
-    const closed = new Promise<void>((resolve) => {
-      this.#server.tryShutdown(() => resolve());
-    });
-    const callsOver = new Promise<void>((resolve) => {
-      this.#allOver = resolve;
-    });
-    if (this.#open.size > 0) await this.#within(graceMs, callsOver);
+    const closed: PromiseWithResolvers<void> = Promise.withResolvers();
+    this.#server.tryShutdown(() => closed.resolve());
+    const callsOver: PromiseWithResolvers<void> = Promise.withResolvers();
+    this.#allOver = callsOver.resolve;
+    if (this.#open.size > 0) await this.#within(graceMs, callsOver.promise);
     for (const end of [...this.#open]) end(this.#stoppingError());
-    await this.#within(FAREWELL_MS, closed);
+    await this.#within(FAREWELL_MS, closed.promise);
     this.#server.forceShutdown();
     this.#http?.close();
   }
 
   async #within(ms: number, promise: Promise<void>): Promise<void> {
-    let timer: Timer | null = null;
-    const timeout = new Promise<void>((resolve) => {
-      timer = this.#clock.setTimer(ms, resolve);
-    });
-    await Promise.race([promise, timeout]);
-    (timer as Timer | null)?.cancel();
+    const timeout: PromiseWithResolvers<void> = Promise.withResolvers();
+    const timer = this.#clock.setTimer(ms, timeout.resolve);
+    await Promise.race([promise, timeout.promise]);
+    timer.cancel();
   }
 
   #stoppingError(): AnantaError {
