@@ -4,6 +4,7 @@
  */
 import { type Client, noAnswer } from "../../lib/client/client.js";
 import { operator, snat } from "../../lib/client/methods.js";
+import { pick } from "../../lib/core/present.js";
 import { ananta } from "../../proto/gen/wire.js";
 import { readObjects } from "../objects/read-objects.js";
 import type { HostRow, MuxRow } from "../status/cluster-rows.js";
@@ -145,9 +146,7 @@ export class SiteFacts {
       flows,
       drops: Object.values(drops).reduce((sum, count) => sum + count, 0),
       routers: routers.map(({ address, isUp }) => ({ address, isUp })),
-      clients: busiestClients.map(({ client, vip, percent }) => {
-        return { client, vip, percent };
-      }),
+      clients: busiestClients.map((one) => pick(one, "client", "vip", "percent")),
     };
   }
 

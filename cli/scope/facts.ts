@@ -192,9 +192,7 @@ function memberFacts(
     ...pick(member, "answered", "port", "drop"),
     ports: member.ports.slice(0, portCount).map(({ port, result }) => ({ port, result })),
     ...pick(member, "packetsIn", "packetsOut", "dipPackets"),
-    probeChanges: member.probeChanges.map(({ ageMs, healthy, reason }) => {
-      return { ageMs, healthy, reason };
-    }),
+    probeChanges: member.probeChanges.map((change) => pick(change, "ageMs", "healthy", "reason")),
     waiting: member.waiting,
     queueFull: member.queueFull,
   };

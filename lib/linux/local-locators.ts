@@ -111,12 +111,10 @@ export async function keepLocators(file: string, locators: LocalLocators): Promi
 
 /** Reads what `keepLocators` saved. Null: nothing was saved since the server booted. */
 export function keptLocators(file: string): LocalLocators | null {
-  try {
-    const [bootId, line = ""] = readFileSync(file, "utf8").split("\n");
-    return bootId === serverBootId() ? parse(line) : null;
-  } catch {
-    return null; // no locators were saved
-  }
+  const text = orNull(() => readFileSync(file, "utf8"));
+  if (text === null) return null; // no locators were saved
+  const [bootId, line = ""] = text.split("\n");
+  return bootId === serverBootId() ? parse(line) : null;
 }
 
 /** Checks the peer's user by SO_PEERCRED. Node has no public API for a socket's descriptor. */

@@ -5,7 +5,7 @@
 import { readFileSync, statSync } from "node:fs";
 import { isIP } from "node:net";
 import { z } from "zod";
-import { AnantaError, orNull } from "../core/errors.js";
+import { AnantaError, messageOf, orNull } from "../core/errors.js";
 import { decodeFileText } from "../core/file-text.js";
 import { scanJson } from "../core/json-text.js";
 import { nearest } from "../core/nearest.js";
@@ -163,10 +163,7 @@ function textOnDisk(file: string): string {
     if (statSync(file).size > FILE_MEGABYTES_MAX * 1e6) throw new Error(`it is longer than ${FILE_MEGABYTES_MAX} MB`);
     return decodeFileText(readFileSync(file));
   } catch (caught) {
-    throw new AnantaError(
-      "INVALID_ARGUMENT",
-      `cannot read the settings file ${file}: ${caught instanceof Error ? caught.message : String(caught)}`,
-    );
+    throw new AnantaError("INVALID_ARGUMENT", `cannot read the settings file ${file}: ${messageOf(caught)}`);
   }
 }
 

@@ -2,7 +2,7 @@
  * Checks the health report of a Host Agent, and reduces it to the differences from the replicated state. Agents send a
  * whole report every few seconds, which therefore costs no log entry while nothing changes.
  */
-import type { DipId, HostId, PoolId } from "../../lib/core/brands.js";
+import type { DipId, PoolId } from "../../lib/core/brands.js";
 import { AnantaError } from "../../lib/core/errors.js";
 import type { Feature } from "../../lib/core/feature-level.js";
 import { given } from "../../lib/core/present.js";
@@ -14,6 +14,7 @@ import { isSilentText } from "../stages/host-watch.js";
 import type { CommandOf } from "../state/commands/commands.js";
 import type { HealthTransition } from "../state/apply/health.js";
 import type { DownMember } from "../state/health-table.js";
+import type { RegisteredHost } from "./agent-requests.js";
 import { isPlausible, poolTerms } from "./declared-terms.js";
 import { type KnownRoles, roleCommands } from "./role-reports.js";
 
@@ -24,11 +25,6 @@ const REASON_CHARACTERS_MAX = 128;
 const DEADLINE_MS = 5_000;
 /** Minimum time in ms between a host's entries that only update reason texts, which may change with every check. */
 const REASONS_MS = 15_000;
-
-interface Reporter {
-  readonly hostId: HostId;
-  readonly incarnation: number;
-}
 
 type Down = Pick<DownMember, "reason" | "verdict">;
 
@@ -70,7 +66,7 @@ export class HealthReports implements KnownHealth {
   }
 
   /** Submits what a host's report changes in the replicated state. Throws INVALID_ARGUMENT. */
-  receive(host: Reporter, report: ananta.v1.HealthReport): void {
+  receive(host: RegisteredHost, report: ananta.v1.HealthReport): void {
     const nowMs = this.#replica.env.clock.nowMs();
     const command = healthCommand(this, host, report, nowMs >= this.#reasonsDueMs);
     const staysDown = (one: HealthTransition): boolean => !one.healthy && !!this.memberHealth(one.poolId, one.dipId);
@@ -109,7 +105,7 @@ export class HealthReports implements KnownHealth {
  */
 export function healthCommand(
   state: KnownHealth,
-  host: Reporter,
+  host: RegisteredHost,
   report: ananta.v1.HealthReport,
   renewsReasons = false,
 ): CommandOf<"report-health"> | null {
