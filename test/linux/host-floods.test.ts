@@ -6,6 +6,7 @@ import { asFirstFragment } from "../packet/first-fragment.js";
 import { encapsulate, read, tcp, udp } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, BACKEND_ITEMS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
+import { overIpv6 } from "./over-ipv6.js";
 
 const CLIENT = "198.51.100.7:40000";
 const ITEMS: readonly HostItem[] = [
@@ -174,6 +175,12 @@ describe.skipIf(!isRoot)(`floods at a host (${needsRoot})`, () => {
     it("ACKs to another endpoint with the ports of an open connection", () => {
       for (const flags of ["S", "A"]) host.fromMux(segment(flags, 82));
       expect(queueOf(segment("A", 81))).toBe("untracked");
+    });
+
+    it.each(["ff04", "ff05"])("datagrams to an IPv6 VIP that ends like the address of messages, a9fe:%s", (end) => {
+      const datagram = overIpv6(udp(CLIENT, `${VIP}:53`));
+      datagram.set(Buffer.from(`a9fe${end}`, "hex"), 36);
+      expect(queueOf(datagram)).toBe("other");
     });
 
     it("ACKs that the backend has refused", () => {

@@ -2,18 +2,15 @@
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeAll, describe, expect, it, vi } from "vitest";
-import type { IpAddress } from "../../lib/core/brands.js";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { attachXdp, BpfObject } from "../../lib/linux/bpf/bpf.js";
 import { addressWords } from "../../lib/packet/address-words.js";
-import { markRelayed } from "../../lib/packet/relay-mark.js";
 import { hookKind } from "../../lib/linux/bpf/tc-hook.js";
 import { QUEUE_PACKETS } from "../../lib/linux/ports/tap-device.js";
 import { MINIMAL_OBJECT } from "../bench/xdp/minimal.js";
 import { enterOwnNetwork, ip, isRoot } from "../kit/own-network.js";
 import { eventually, until } from "../kit/until.js";
 import { dipItem, remove, ruleItem, SITE, snatItem, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
-import { asFirstFragment } from "../packet/first-fragment.js";
 import { encapsulate, read, readEncapsulated, tcp, udp } from "../packet/packet-kit.js";
 import {
   addRouter,
@@ -28,7 +25,6 @@ import {
 import { overIpv6, VIP6 } from "./over-ipv6.js";
 
 const ITEMS: readonly MuxItem[] = [...SITE, vipItem(2, VIP6), ruleItem(2, 80)];
-const OTHER_VIP = "203.0.113.11" as IpAddress;
 const ETHERNET_BYTES = 14;
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const KILLED_MUX = fileURLToPath(new URL("killed-mux.ts", import.meta.url));
@@ -176,36 +172,6 @@ describe.skipIf(!isRoot)("a MUX on an interface (needs root)", () => {
     const received = (): number => mux!.dataplane.telemetry.counters().received.packets;
     await until(() => received() + mux!.io.counters.lost === QUEUE_PACKETS + 500);
     expect(mux!.io.counters.ringLosses).toMatchObject({ "rx-ring-full": 500 });
-  });
-
-  const fragment = (): Uint8Array => asFirstFragment(udp("198.51.100.7:40000", `${VIP}:80`, new Uint8Array(8)));
-  function relayed(packet: Uint8Array): Uint8Array {
-    const relay = encapsulate(packet, "10.9.0.3", "10.9.0.2");
-    markRelayed(new DataView(relay.buffer), 0);
-    return relay;
-  }
-
-  it.each([
-    { what: "fragments", flood: fragment() },
-    { what: "fragments that a peer relays", flood: relayed(fragment()) },
-    { what: "segments, without `fast`", flood: segment(1), config: { fast: false } },
-    { what: "fragments, after its device was deleted", flood: fragment(), deletesDevice: true },
-  ])("has room for hosts, peers and another VIP in a flood of $what", async ({ flood, config, deletesDevice }) => {
-    start({}, config);
-    if (deletesDevice) {
-      ip("link del ananta-mux");
-      await eventually(() => ip("link show ananta-mux"));
-    }
-    const others = [
-      encapsulate(udp("169.254.255.5:46804", "169.254.255.5:46804", new Uint8Array(32)), "10.9.0.3", "10.9.0.2"),
-      udp("10.9.0.3:46802", "10.9.0.2:46802"),
-      asFirstFragment(udp("198.51.100.7:40000", `${OTHER_VIP}:80`, new Uint8Array(8))),
-    ];
-    mux!.io.take([OTHER_VIP]);
-    for (let sent = 0; sent < QUEUE_PACKETS + 500; sent++) wire!.send(flood);
-    for (const packet of others) wire!.send(packet);
-    await until(() => mux!.packetsRead + mux!.io.counters.lost === QUEUE_PACKETS + 500 + others.length);
-    expect(mux!.io.counters.lost).toBe(500);
   });
 
   it("opens its interface again if the kernel refuses to replace a program", async () => {

@@ -129,9 +129,9 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     killers: ["test/linux/mux-queues.test.ts"],
   }),
   inProgram("queues-relays-with-messages", "mux.bpf.c", {
-    find: " || has_relay_mark(&ip) ? 1",
-    replace: " ? 1",
+    find: " || has_relay_mark(&ip) ?",
+    replace: " ?",
     breaks: "a flood that a peer relays takes no room from the answers of hosts",
-    killers: ["test/linux/xdp-io.test.ts"],
+    killers: ["test/linux/mux-tap.test.ts"],
   }),
 ];

@@ -85,7 +85,7 @@ static __always_inline enum tap_queue queue_of(const struct packet_meta *meta) {
   struct headers *headers = room_for(FOR_HEADERS);
   if (!meta->outer_bytes || !headers) return TRACKED_QUEUE;
   if (!meta->has_key) return bpf_map_lookup_elem(&muxes, &headers->outer.source) ? OTHER_QUEUE : HOSTS_QUEUE;
-  return is_message_address(meta->key.destination.word[3]) ? MESSAGE_QUEUE : admit(meta);
+  return !meta->is_ipv6 && is_message_address(meta->key.destination.word[3]) ? MESSAGE_QUEUE : admit(meta);
 }
 
 // Passes on a packet from the wire that the kernel does not translate.
@@ -95,11 +95,12 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct packet_meta *me
   enum receiver receiver = receiver_of(skb);
   if (receiver == AGENT_AND_MUX) hand_over_copy(skb);
   if (receiver != AGENT) return TC_ACT_UNSPEC;
-  if (meta->has_key && meta->outer_bytes && meta->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS)) {
+  enum tap_queue queue = queue_of(meta);
+  if (queue == MESSAGE_QUEUE && meta->key.destination.word[3] == bpf_htonl(HOST_PROBE_ADDRESS)) {
     int action = hand_over_probe(skb, meta->outer_bytes, meta->outer_is_ipv6);
     return action == SEND_ANSWER ? send_answer(skb, meta) : action;
   }
-  return hand_over_in(skb, queue_of(meta));
+  return hand_over_in(skb, queue);
 }
 
 static __always_inline int handle(struct __sk_buff *skb, enum side side) {

@@ -122,7 +122,8 @@ static __always_inline bool is_established(const struct packet_meta *meta, const
          (pending->is_answered && (__u32)(pending->tcp_state.next[1] - meta->acknowledged) <= FIRST_BYTES_MAX);
 }
 
-// False if a client's packet may be part of a flood, which may also have made its entry. `is_first`: a SYN or datagram.
+// True if the entry shows that a client's packet belongs to a real flow. The single packets of a flood leave entries,
+// too, but those show no such thing. `is_first`: the packet is a SYN or a datagram.
 static __always_inline bool is_tracked(const struct packet_meta *meta, const struct pending_flow *pending,
                                        bool is_first) {
   if (pending->stage == WITH_AGENT) return pending->closed || (pending->is_answered && !is_first);

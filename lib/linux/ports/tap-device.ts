@@ -40,7 +40,7 @@ const NAME_BYTES = 16;
 export const QUEUE_PACKETS = 4_096;
 /**
  * Numbers of packets that are read from one queue before the event loop goes on. Queues that clients can flood get
- * less, so that the others wait little, and are read faster than the backends' replies to three floods fill them.
+ * shorter turns. An agent has three, and one regular turn must hold a backend's replies to a turn of each.
  */
 const PACKETS_PER_TURN = { regular: 2_048, floodable: 512 };
 /** Capacity of a receive batch. It has room for the longest packet. */

@@ -7,9 +7,9 @@ import { type TakePackets, TapDevice } from "../../../lib/linux/ports/tap-device
 import type { MuxProgram } from "../mux-program.js";
 
 const TAP = "ananta-mux";
-/** The program that chooses among the queues: one for messages, and `CLIENT_QUEUES` of `mux.bpf.c`. */
+/** The program that chooses among the queues, by `enum tap_queue` of `mux.bpf.c`. */
 export const STEERING = "ananta_mux_tap";
-const QUEUES = { regular: 1, floodable: 7 };
+const QUEUES = { regular: 1, floodable: 1 };
 /** Capacity of the batch for the segments of one GSO packet: enough for 64 KiB in small segments. */
 const SEGMENTS = { packets: 1_024, bytes: 1 << 19 };
 
