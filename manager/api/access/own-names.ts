@@ -57,5 +57,7 @@ function overlapsOthers(name: string, tenant: string, zone: Zone, state: Facts):
   const overlaps = (other: string): boolean =>
     other !== zone.name && isWithin(other, zone.name) && (isWithin(name, other) || isWithin(other, name));
   if (zone.nameServers.some((server) => overlaps(server.name))) return true;
-  return [...state.globalEndpoints()].some(({ ref, spec }) => ref.tenant !== tenant && overlaps(spec.dnsName));
+  return Iterator.from(state.globalEndpoints()).some(
+    ({ ref, spec }) => ref.tenant !== tenant && overlaps(spec.dnsName),
+  );
 }

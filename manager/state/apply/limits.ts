@@ -38,7 +38,7 @@ export function tooManyDips(state: State, added: number): number | null {
 
 /** Number of DIPs that a host runs or a pool names. O(all DIPs). */
 function dipsInUse(state: State): number {
-  return state.dips.all().filter((dip) => dip.hostId !== null || dip.pools.size > 0).length;
+  return state.dips.all().reduce((count, dip) => count + Number(dip.hostId !== null || dip.pools.size > 0), 0);
 }
 
 export function checkLimits(request: ObjectRequest): void {
