@@ -39,8 +39,8 @@ const NAME_BYTES = 16;
 /** Maximum number of packets that wait in each queue while this process is busy. */
 export const QUEUE_PACKETS = 4_096;
 /**
- * Numbers of packets that are read from one queue before the event loop goes on. Queues that clients can flood get
- * shorter turns. An agent has three, and one regular turn must hold a backend's replies to a turn of each.
+ * Numbers of packets that are read from one queue before the event loop goes on. Those for packets of unknown flows
+ * get shorter turns. An agent has three, and one regular turn must hold a backend's replies to a turn of each.
  */
 const PACKETS_PER_TURN = { regular: 2_048, floodable: 512 };
 /** Capacity of a receive batch. It has room for the longest packet. */
