@@ -38,7 +38,7 @@ describe.skipIf(!isRoot)("a MUX's tap device (needs root)", () => {
     wire = new Wire();
   }
 
-  /** Sends more of `flood` than a queue holds and then `others`, while the process reads nothing. Returns the losses. */
+  /** Sends more of `flood` than a queue holds, then `others`, while the process reads nothing. Returns the losses. */
   async function lostAfter(flood: Uint8Array, others: readonly Uint8Array[]): Promise<number> {
     for (let sent = 0; sent < QUEUE_PACKETS + EXCESS; sent++) wire.send(flood);
     for (const packet of others) wire.send(packet);
