@@ -79,14 +79,14 @@ function build(name) {
 /** Returns the exports of `kernel-layouts.ts`. */
 export function kernelLayouts() {
   const [mux, host, local, bridge] = ["mux", "host", "local", "host-bridge"].map((name) => readLayouts(objectOf(name)));
-  const beyondHost = ({ constants, ...parts }) => {
+  const beyond = (others, { constants, ...parts }) => {
     const own = Object.entries(parts).map(([part, items]) => {
-      const differing = Object.entries(items).filter(([name, item]) => !isDeepStrictEqual(item, host[part][name]));
-      return [part, Object.fromEntries(differing)];
+      const isOwn = ([name, item]) => !others.some((other) => isDeepStrictEqual(item, other[part][name]));
+      return [part, Object.fromEntries(Object.entries(items).filter(isOwn))];
     });
     return { ...Object.fromEntries(own), constants };
   };
-  return { MUX_BPF: mux, HOST_BPF: host, LOCAL_BPF: beyondHost(local), BRIDGE_BPF: beyondHost(bridge) };
+  return { MUX_BPF: mux, HOST_BPF: host, LOCAL_BPF: beyond([host], local), BRIDGE_BPF: beyond([host, local], bridge) };
 }
 
 const LAYOUTS_HEADER = `/**
@@ -99,7 +99,7 @@ const LAYOUTS_HEADER = `/**
  *                 demand also their \`count\`, \`kind\` and \`flags\`
  *     constants   offsets in bytes of the \`volatile const\` variables
  *
- * \`LOCAL_BPF\` and \`BRIDGE_BPF\` leave out what they share with \`HOST_BPF\`.
+ * \`LOCAL_BPF\` leaves out what \`HOST_BPF\` has, and \`BRIDGE_BPF\` what either of them has.
  */`;
 
 function writeLayouts() {

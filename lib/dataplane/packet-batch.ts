@@ -43,7 +43,7 @@ export class PacketBatch {
   /**
    * One extra word per packet; `reserve` sets it to 0. For a packet to `HOST_LINK`: the link that it came from. For a
    * logged packet: its cookie (`kernel-ports.ts`). To a backend: `mixWords` of the destination before translation. At a
-   * tap device: the last four bytes of the sender's MAC address.
+   * tap device: the last four bytes of the sender's MAC address, which a MUX's program replaces with 0 or `URGENT_TAG`.
    */
   readonly tags: Uint32Array;
   /**
@@ -133,6 +133,7 @@ export class PacketBatch {
     this.offsets[to] = this.offsets[from]!; // from < count, also below
     this.lengths[to] = this.lengths[from]!;
     this.links[to] = this.links[from]!;
+    this.tags[to] = this.tags[from]!;
   }
 
   /** Returns packet i as a view of the arena, valid until `clear`. It allocates, so it is not for the packet path. */

@@ -60,6 +60,9 @@ import { MuxTunnelErrors } from "./mux-tunnel-errors.js";
 const RECEIVED_PACKETS = 0;
 const RECEIVED_BYTES = 1;
 
+/** Tag of a packet that may move a known flow. The kernel limits their rate, so fair shares do not (`mux.bpf.c`). */
+export const URGENT_TAG = 0xa5a5_a5a5;
+
 export interface MuxPipelineOptions extends EncapsulatorOptions {
   /** Maximum length of a packet in bytes, with its outer header. */
   readonly fabricMtuBytes: number;
@@ -91,6 +94,7 @@ export class MuxPipeline {
   readonly #header = createPacketHeader();
   readonly #kernel: KernelTables | null;
   readonly #fairDrops: RandomDrops;
+  #isUrgent = false;
 
   constructor(
     tables: MuxTables,
@@ -150,6 +154,7 @@ export class MuxPipeline {
       const length = batch.lengths[i]!; // i < count
       counts[RECEIVED_PACKETS]!++;
       counts[RECEIVED_BYTES]! += length;
+      this.#isUrgent = batch.tags[i] === URGENT_TAG;
       const drop = this.#forward(batch, batch.offsets[i]!, length, false, now, out);
       if (drop !== NO_FAULT) this.drops[drop]!++;
     }
@@ -198,7 +203,8 @@ export class MuxPipeline {
     vips.packets[vipSlot]!++;
     vips.bytes[vipSlot]! += header.totalBytes;
     const threshold = vips.dropThresholds[vipSlot]!;
-    if (threshold !== 0 && this.#fairDrops.takes(threshold)) return DROP.fair_share;
+    if (this.#isUrgent) vips.urgentPackets[vipSlot]!++;
+    else if (threshold !== 0 && this.#fairDrops.takes(threshold)) return DROP.fair_share;
     const vipId = vips.vipId(vipSlot);
     if (isFragment(header.fragment)) return this.#fragment(batch, vipId, isRelayed, now, out);
     if (isIcmp(header)) return this.#icmp(batch, vipId, isRelayed, now, out);

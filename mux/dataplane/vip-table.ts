@@ -21,6 +21,8 @@ export class VipTable {
    */
   readonly packets: Float64Array;
   readonly bytes: Float64Array;
+  /** The part of `packets` that had `URGENT_TAG`. */
+  readonly urgentPackets: Float64Array;
   /**
    * Share of packets to drop for fairness: 0 is none, 0x7fff_ffff all. `setDropThreshold` sets it; the pipeline reads
    * it for every packet.
@@ -37,6 +39,7 @@ export class VipTable {
     this.weights = new Uint32Array(capacity);
     this.tenantTags = new Uint32Array(capacity);
     this.packets = new Float64Array(capacity);
+    this.urgentPackets = new Float64Array(capacity);
     this.bytes = new Float64Array(capacity);
     this.#kernelPacketsBefore = new Float64Array(capacity);
     this.dropThresholds = new Int32Array(capacity);
@@ -86,7 +89,7 @@ export class VipTable {
     const slot = this.#slots.upsert(vipId);
     if (isNew) {
       // The kernel's counters continue from the slot's former VIP, so their current value is subtracted.
-      this.packets[slot] = 0;
+      this.packets[slot] = this.urgentPackets[slot] = 0;
       this.#kernelPacketsBefore[slot] = this.#kernel?.vipPackets(slot) ?? 0;
       this.bytes[slot] = 0 - (this.#kernel?.vipBytes(slot) ?? 0);
       this.setDropThreshold(slot, 0, true);

@@ -9,7 +9,7 @@
  * configured limit.
  *
  * A configured limit holds for all packets. A capacity that follows from losses is that of the process, so it does not
- * limit the packets that the kernel forwards by itself.
+ * limit the packets that the kernel forwards by itself, or that it has tagged as urgent.
  */
 import type { TopTalker } from "../../lib/dataplane/contract.js";
 import type { VipTable } from "../dataplane/vip-table.js";
@@ -31,7 +31,7 @@ export interface Load {
   readonly topTalkers: readonly TopTalker[];
 }
 
-/** Packets of a VIP in one interval. `unlimited`: those forwarded by the kernel, if no limit is configured. */
+/** Packets of a VIP in one interval. `unlimited`: urgent ones and the kernel's, if no limit is configured. */
 interface Count {
   readonly slot: number;
   readonly limited: number;
@@ -115,7 +115,7 @@ export class Fairness {
     for (let slot = 0; slot < vips.capacity; slot++) {
       if (!vips.isUsed(slot)) continue;
       const isNew = this.#vipIds[slot] !== vips.vipId(slot);
-      const [total, inPipeline] = [vips.packetsOf(slot), vips.packets[slot]!];
+      const [total, inPipeline] = [vips.packetsOf(slot), vips.packets[slot]! - vips.urgentPackets[slot]!];
       const all = isNew ? total : total - this.#totals[slot]!;
       const ofPipeline = inPipeline - (isNew ? 0 : this.#inPipeline[slot]!);
       this.#vipIds[slot] = vips.vipId(slot);

@@ -61,6 +61,17 @@ test("a day with three resets leaves three times two minutes, and the memory sta
   expect(captures.list()[0]).toMatchObject({ end: "time is over", events: 3 });
 });
 
+test("the pipeline gets each packet with its tag", () => {
+  const captures = newCaptures();
+  captures.start(spec(), 0);
+  const segment = tcp("198.51.100.7:40000", "203.0.113.10:80", "A");
+  const batch = batchOf(segment, segment, segment);
+  batch.tags[1] = 9;
+  const tags: unknown[] = [];
+  captures.process(batch, 1, new PacketBatch(), (single) => void tags.push(single.tags[0]));
+  expect(tags).toEqual([0, 9, 0]);
+});
+
 test("a dropped packet has its reason, also if it was answered", () => {
   const drops = new Float64Array(DROP_REASONS.length);
   const captures = new Captures({ role: "mux", bytesMax: 64 << 20, drops, watch: () => {} });

@@ -122,6 +122,15 @@ describe("a packet batch", () => {
     expect(batch.packet(1)).toEqual(new Uint8Array(40).fill(3));
   });
 
+  it("keeps the link and the tag of a packet that it moves", () => {
+    const batch = new PacketBatch({ packets: 2, bytes: 100 });
+    batch.append(Uint8Array.of(1));
+    batch.append(Uint8Array.of(2, 2), 7);
+    batch.tags[1] = 9;
+    batch.move(1, 0);
+    expect([batch.packet(0), batch.links[0], batch.tags[0]]).toEqual([Uint8Array.of(2, 2), 7, 9]);
+  });
+
   it("copies any length at any offset", () => {
     const from = new PacketBatch({ packets: 1, bytes: 64 });
     from.arena.forEach((_, i) => (from.arena[i] = i));

@@ -2,6 +2,7 @@
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { MuxItem } from "../../lib/dataplane/mux-items.js";
 import { addressWords } from "../../lib/packet/address-words.js";
+import { KERNEL_LAYOUT, URGENT_PER_TICK } from "../../mux/dataplane/offload/kernel-tables.js";
 import { dispatchItems } from "../mux/dataplane/dispatch-kit.js";
 import { equalMembers, locatorOf, poolItem, remove, upsert, VIP, vipItem } from "../mux/dataplane/mux-kit.js";
 import { tcp, udp } from "../packet/packet-kit.js";
@@ -76,6 +77,15 @@ describe.skipIf(!isRoot).each(["IPv4", "IPv6"])("the program of a late MUX, with
     bench.elapse(20_000);
     setLate(false);
     expect([fate(segment(40_000, "A", 901)), bench.send(segment(40_000, "A", 901))[0]![DIP_AT]]).toEqual([dip, dip]);
+  });
+
+  it("takes no GSO packet for urgent, because one credit would then pay for many segments", () => {
+    bench.change(remove(`dip/${String(open(40_000))}`));
+    const credit = (): unknown => new Int32Array(bench.program.shared)[KERNEL_LAYOUT.shared.urgent_credit];
+    const data = inFamily(tcp(`${CLIENT}:40000`, `${VIP}:80`, "A", { sequence: 2, payload: new Uint8Array(1_000) }));
+    expect([fate(data), credit()]).toEqual(["waits", URGENT_PER_TICK - 1]);
+    run.segmentBytes = 100;
+    expect([fate(data), credit()]).toEqual(["waits", URGENT_PER_TICK - 1]);
   });
 
   it.each(["tc", "xdp"] as const)("notes an end that %s forwards before the process counts as late", (hook) => {

@@ -128,6 +128,18 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "two processors write no common cache line",
     killers: ["test/linux/mux-queues.test.ts"],
   }),
+  inProgram("queues-moves-with-flood", "mux.bpf.c", {
+    find: " && tag == URGENT_TAG) return MESSAGE_QUEUE;",
+    replace: " && tag == URGENT_TAG) return CLIENT_QUEUE;",
+    breaks: "a client that uses its port again is served in a flood that reaches the process",
+    killers: ["test/linux/mux-tap.test.ts"],
+  }),
+  inProgram("unlimited-urgent-packets", "mux.bpf.c", {
+    find: " && shared.urgent_credit > 0",
+    replace: "",
+    breaks: "SYNs that may move a flow take no room from the answers of hosts",
+    killers: ["test/linux/mux-tap.test.ts"],
+  }),
   inProgram("queues-relays-with-messages", "mux.bpf.c", {
     find: " || has_relay_mark(&ip) ?",
     replace: " ?",

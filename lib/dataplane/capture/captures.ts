@@ -89,6 +89,7 @@ export class Captures {
     for (let index = 0; index < batch.count; index++) {
       single.clear();
       single.refer(batch.offsets[index]!, batch.lengths[index]!, batch.links[index]!); // index < count
+      single.tags[0] = batch.tags[index]!;
       if (!this.#mayExamine(nowMs)) {
         process(single, nowMs, out);
         continue;

@@ -63,6 +63,9 @@ const IS_WATCHED = 1 << 31;
 export const FLOOD_BACKLOG = 65_536;
 const BACKLOG_VALID_MS = 1_232;
 
+/** Number of packets that the program may tag as urgent between two ticks. The process reads more in that time. */
+export const URGENT_PER_TICK = 512;
+
 /** Reasons for which the program drops packets, in the order of `enum drop_reason`. */
 export const KERNEL_DROPS = ["fair_share", "no_rule", "no_dip", "rule_moved"] as const;
 
@@ -347,6 +350,7 @@ export class KernelTables {
   tick(nowMs: number): void {
     this.setNow(nowMs);
     this.examineDips();
+    this.#shared[SHARED.urgent_credit] = URGENT_PER_TICK;
   }
 
   /**

@@ -10,6 +10,7 @@
 enum role {
   STATELESS,
   RELAYED,    // goes to a port without an owner; the pipeline may relay it to another MUX
+  URGENT,     // may move its flow, so the pipeline decides; see `urgent_credit` in `mux.h`
   MID_STREAM, // a segment other than the SYN of an unknown connection
   MOVES,      // may move its flow to another member; `choose_alone` decides
   FLOODS,     // would begin a flow, but gets no state because its VIP is flooded

@@ -114,6 +114,21 @@ describe("a MUX without a configured limit", () => {
     expect(third).toBeCloseTo(1 - 1_550 / 2_550);
   });
 
+  it("charges no losses to urgent packets, which do not wait with a flood", () => {
+    const vips = vipsOf(2);
+    const fairness = new Fairness(vips, { packetsPerSecondMax: 0 });
+    const feed = feeder(fairness, vips);
+    for (let interval = 0; interval < 2; interval++) {
+      vips.urgentPackets[0]! += 4_000;
+      feed([[[4_000, 3_500], 70_000]]);
+    }
+    expect(fairness.report.topTalkers).toEqual([
+      { vipId: 2, packetsPerSecond: 147_000, share: 7_000 },
+      { vipId: 1, packetsPerSecond: 8_000, share: 8_000 },
+    ]);
+    expect(vips.dropThresholds[0]).toBe(0);
+  });
+
   it("drops nothing without losses, and stops when they have stopped", () => {
     const vips = vipsOf(1);
     const fairness = new Fairness(vips, { packetsPerSecondMax: 0 });
