@@ -23,26 +23,28 @@ export async function downloadSnapshot(
   const { env, interrupted } = context.shell;
   let last: AnantaError | null = null;
   const untilMs = client.clock.nowMs() + client.timeoutMs;
-  for (const [at, endpoint] of client.endpoints.entries()) {
+  const endpoints = [...client.endpoints];
+  for (const [at, endpoint] of endpoints.entries()) {
+    const isRetry = at >= client.endpoints.length;
+    const unasked = (isRetry ? endpoints : client.endpoints).length - at;
+    if (isRetry && client.clock.nowMs() >= untilMs) break;
     // A paused replica accepts the request and stays silent. The time is therefore divided among the endpoints.
-    const firstPartMs = Math.max(1, (untilMs - client.clock.nowMs()) / (client.endpoints.length - at));
+    const firstPartMs = Math.max(1, (untilMs - client.clock.nowMs()) / unasked);
     context.progress.show(`asking ${endpoint}`);
     const patience = { clock: client.clock, endpoint, firstPartMs, nextPartMs: client.timeoutMs };
     const stream: Parts = client.channel(endpoint).subscribe(cluster.saveSnapshot, request);
     try {
-      const parts = untilInterrupted(
-        withProgress(
-          context,
-          partsOf(stream, patience, (doubt) => context.notify(doubt)),
-        ),
-        interrupted,
-      );
+      const received = partsOf(stream, patience, (doubt) => context.notify(doubt));
+      const parts = untilInterrupted(withProgress(context, received), interrupted);
       return await writeSnapshotFile(env.disk, path, parts);
     } catch (caught) {
       const error = AnantaError.from(caught);
       stream.end(new AnantaError("CANCELLED", "the file was not written"));
       if (!ANOTHER_MAY_ANSWER.has(error.code) || isInterrupted(interrupted)) throw error;
+      if (isRetry) continue; // the first round's error says more
       last = error;
+      // A starved replica answers only when it has noticed a lost majority, so it gets the time that the others leave.
+      if (error.code === "DEADLINE_EXCEEDED") endpoints.push(endpoint);
     }
   }
   throw last ?? new AnantaError("UNAVAILABLE", "no replica was asked");

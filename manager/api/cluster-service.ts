@@ -10,6 +10,7 @@ import type { CallContext, MessageStream, Method } from "../../lib/runtime/env.j
 import { historyFrames } from "../history/history-backup.js";
 import { snapshotFileParts, type MembershipChange } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
+import { RemovedServers } from "./access/removed-servers.js";
 import { actorOf, recordAction } from "./audit.js";
 import { budget, throwIfRefused } from "./commit.js";
 import { cluster } from "./methods.js";
@@ -109,6 +110,7 @@ async function sendSnapshot(
   if (!stale) await raft.readIndex(SNAPSHOT_READ_MS);
   else if (replica.state.site === null) throw new AnantaError("UNAVAILABLE", "this replica holds no state yet");
   const { snapshot, chunks } = await raft.exportSnapshot();
+  if (stream.identity !== null) new RemovedServers(replica).check(stream.identity); // the state may be newer by now
   const facts = {
     clusterId: config.clusterId,
     // After a restore the state has the previous epoch until the new one has begun.

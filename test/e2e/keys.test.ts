@@ -118,7 +118,9 @@ test("a server that was off returns with a new token", async () => {
 test("a Manager that was off returns by the pin, when there is no majority for a token", async () => {
   await kill("manager-2");
   start(3, "manager");
-  const { pin } = JSON.parse(/{.*}/s.exec(await ananta(1, "ca show -o json"))![0]) as { pin: string };
+  const shown = await ananta(1, "ca show -o json");
+  expect(shown).toContain('"pin"');
+  const { pin } = JSON.parse(/{.*}/s.exec(shown)![0]) as { pin: string };
   expect(await ananta(3, `ca trust ${"0".repeat(32)}`)).toContain("no Manager of this site answers with that pin");
   expect(generationAt(3)).toBe(4);
   expect(await ananta(3, `ca trust ${pin}`)).toContain("This server trusts the CA");

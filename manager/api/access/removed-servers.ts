@@ -12,7 +12,7 @@
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { type Identity, identityPath } from "../../../lib/core/identity.js";
-import type { CallerFilter } from "../../../lib/runtime/env.js";
+import { type CallerFilter, sleep } from "../../../lib/runtime/env.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { isOutOfCluster } from "../../servers/server-watch.js";
 import { refusal } from "../../stages/submission.js";
@@ -121,7 +121,9 @@ export class RemovedServers implements CallerFilter {
       await readPoint(replica, false, Math.min(ELECTION_MS, deadlineMs));
     } catch {
       if (mayBeBehind || hasNoMajority()) return false;
-      await readPoint(replica, false, Math.max(0, untilMs - clock.nowMs()));
+      // A starved replica takes seconds to notice that it has lost its majority, so it keeps checking during the read.
+      const read = readPoint(replica, false, Math.max(0, untilMs - clock.nowMs())).then(() => true);
+      while ((await Promise.race([read, sleep(clock, ELECTION_MS / 4)])) !== true) if (hasNoMajority()) return false;
     }
     return true;
   }

@@ -1,7 +1,7 @@
 /** Managers that were left out of a recovery, servers at other addresses, and what `status` says meanwhile. */
 import { describe, expect, test } from "vitest";
 import { parse } from "yaml";
-import { enrolment } from "../../../lib/client/methods.js";
+import { cluster, enrolment, operator, servers } from "../../../lib/client/methods.js";
 import { BACKOFF } from "../../../lib/core/retry.js";
 import { JoinedSite } from "./joined-site.js";
 import { startRoles } from "./server-roles.js";
@@ -54,6 +54,58 @@ describe("a Manager that was left out of a recovery", () => {
     await site.world.advance(6_000);
     expect(site.failures).toEqual([]);
   });
+});
+
+// A starved Manager lengthens its election timeout, as the setting does.
+describe.each([150, 3_000])("with an election timeout of %i ms, a Manager that is just losing", (electionTimeoutMs) => {
+  test.each(["its followers", "its leader"])("%s answers stale reads, and refuses others", async (lost) => {
+    const site = await new JoinedSite("alone", { electionTimeoutMs }).found(3);
+    await site.world.advance(20_000);
+    expect(site.members).toBe("1 2 3");
+    const others = [1, 2, 3].filter((n) => n !== site.leader);
+    const left = lost === "its leader" ? others[0]! : site.leader!;
+    for (const n of [1, 2, 3]) if (n !== left) site.world.freeze(`web${n}`);
+    const channel = site.connectAs(left, "operator", left);
+    const options = { deadlineMs: 10_000 };
+    const calls = Promise.allSettled([
+      channel.call(servers.listServers, { stale: true }, options),
+      channel.call(operator.list, { kind: "Vip", stale: true }, options),
+      channel.call(operator.list, { kind: "Vip" }, options),
+    ]);
+    const outcomes = await site.world.run(calls, 11_000);
+    expect(outcomes.map(({ status }) => status)).toEqual(["fulfilled", "fulfilled", "rejected"]);
+  });
+});
+
+test("a backup with --stale waits for the first replica to notice that its majority is gone", async () => {
+  const site = await new JoinedSite("backup", { electionTimeoutMs: 3_000 }).found(3);
+  await site.world.advance(20_000);
+  expect([site.members, site.leader]).toEqual(["1 2 3", 1]);
+  const identity = { trustDomain: "site", role: "operator", tenant: null, name: "anna" } as const;
+  site.world.env("laptop", { identity });
+  for (const n of [2, 3]) site.world.crash(`web${n}`, { disk: "process" });
+  const words = "cluster snapshot save /backup --stale --timeout 8s";
+  expect(await site.ananta(words, "laptop")).toContain("replica 1 last saw a majority");
+});
+
+test("a replica that has missed a removal gives that server no backup of the newer state", async () => {
+  const site = await new JoinedSite("missed").found(3);
+  await site.join(4, { roles: ["host"] });
+  for (const n of [1, 2]) site.world.cut("web3", `web${n}`);
+  await site.call(servers.removeServer, { name: "web4" });
+  await site.world.advance(3_000);
+  const events: unknown[] = [];
+  site
+    .connectAs(4, "operator", 3)
+    .subscribe(cluster.saveSnapshot, {})
+    .listen({
+      message: () => void events.push("a part"),
+      closed: (error) => void events.push(error?.code),
+    });
+  await site.world.advance(100);
+  site.world.heal();
+  await site.world.advance(6_000);
+  expect(events).toEqual(["UNAUTHENTICATED"]);
 });
 
 test("an idle site grants SNAT ports again two minutes after a recovery", async () => {

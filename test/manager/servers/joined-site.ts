@@ -12,7 +12,7 @@ import type { Role } from "../../../lib/core/identity.js";
 import { SERVER_ROLES } from "../../../lib/core/join-token.js";
 import type { Channel, Method } from "../../../lib/runtime/env.js";
 import { keyText, newKey, proofOf, secretHashOf } from "../../../lib/tls/key-proof.js";
-import { managerConfig } from "../../../manager/config.js";
+import { managerConfig, type ManagerOptions } from "../../../manager/config.js";
 import { createManager, type Manager } from "../../../manager/manager.js";
 import type { SiteCa } from "../../../manager/servers/site-ca.js";
 import { writeSnapshotFile } from "../../../manager/raft/index.js";
@@ -48,8 +48,10 @@ export class JoinedSite {
     number,
     Pick<ananta.v1.Enrolment, "replicas"> & { readonly id: number; readonly epoch?: number }
   >();
+  readonly #settings: Pick<ManagerOptions, "electionTimeoutMs">;
 
-  constructor(salt: string) {
+  constructor(salt: string, settings: Pick<ManagerOptions, "electionTimeoutMs"> = {}) {
+    this.#settings = settings;
     this.world = new VirtualWorld({ seed: testSeed(salt) });
   }
 
@@ -128,6 +130,7 @@ export class JoinedSite {
     const { id, replicas, epoch = 1 } = this.#enrolments.get(n)!;
     const isFirst = !this.#started.has(n);
     const config = managerConfig({
+      ...this.#settings,
       nodeId: nodeId(id),
       clusterId: CLUSTER_ID,
       clusterEpoch: epoch,
@@ -197,8 +200,8 @@ export class JoinedSite {
   }
 
   /** Runs `ananta WORDS`, and returns all that it prints. */
-  async ananta(words: string): Promise<string> {
-    const env = this.world.env("desk");
+  async ananta(words: string, machine = "desk"): Promise<string> {
+    const env = this.world.env(machine);
     let printed = "";
     const terminal = { write: (text: string) => void (printed += text), isTty: false };
     const joinedServer = () => ({ endpoints: this.#endpoints(), operator: () => ({ tls: "off" as const }) });
