@@ -65,7 +65,11 @@ async function serves(address: string, isClientSeen: boolean): Promise<void> {
     const answers = await calls(address, 20);
     return podsIn(answers).length === 2 && answers.every(({ caller }) => (caller === CLIENT) === isClientSeen);
   });
-  expect((await query(address, "+time=10")).startsWith("far-"), `no reply by UDP from ${address}`);
+  // kube-proxy gives IPVS the endpoints port by port. Only several queries in a row show that both nodes have them.
+  await patiently(`replies by UDP from ${address}`, async () => {
+    for (let left = 20; left > 0; left--) if (!(await query(address, "+time=10")).startsWith("far-")) return false;
+    return true;
+  });
   const bytes = await on("client", `curl -sSf -H 'Connection: close' 'http://${address}/large?[1-4]' | wc -c`, 300);
   expect(Number(bytes) === 4 * LARGE_BYTES, `${bytes} bytes from ${address}`);
 }
