@@ -10,7 +10,6 @@ import type { CallContext, MessageStream, Method } from "../../lib/runtime/env.j
 import { historyFrames } from "../history/history-backup.js";
 import { snapshotFileParts, type MembershipChange } from "../raft/index.js";
 import type { ReplicaView } from "../replica-view.js";
-import { RemovedServers } from "./access/removed-servers.js";
 import { actorOf, recordAction } from "./audit.js";
 import { budget, throwIfRefused } from "./commit.js";
 import { cluster } from "./methods.js";
@@ -106,11 +105,9 @@ async function sendSnapshot(
 ): Promise<void> {
   const sender = new PartSender(stream);
   const { config } = replica;
-  const raft = replica.raft();
-  if (!stale) await raft.readIndex(SNAPSHOT_READ_MS);
+  if (!stale) await readPoint(replica, false, SNAPSHOT_READ_MS);
   else if (replica.state.site === null) throw new AnantaError("UNAVAILABLE", "this replica holds no state yet");
-  const { snapshot, chunks } = await raft.exportSnapshot();
-  if (stream.identity !== null) new RemovedServers(replica).check(stream.identity); // the state may be newer by now
+  const { snapshot, chunks } = await replica.raft().exportSnapshot();
   const facts = {
     clusterId: config.clusterId,
     // After a restore the state has the previous epoch until the new one has begun.
@@ -217,31 +214,21 @@ async function atLeader<Request extends PassedOn, Response>(
 class PartSender {
   readonly #stream: SnapshotStream;
   #over = false;
-  #resume: (() => void) | null = null;
+  #mayContinue: PromiseWithResolvers<void> = Promise.withResolvers();
 
   constructor(stream: SnapshotStream) {
     this.#stream = stream;
-    const resume = (): void => {
-      this.#resume?.();
-      this.#resume = null;
+    const closed = (): void => {
+      this.#over = true;
+      this.#mayContinue.resolve();
     };
-    stream.listen({
-      message: () => undefined,
-      closed: () => {
-        this.#over = true;
-        resume();
-      },
-      drained: resume,
-    });
+    stream.listen({ message: () => undefined, closed, drained: () => this.#mayContinue.resolve() });
   }
 
   /** Returns false when the stream has ended. */
   async send(part: ananta.v1.SnapshotFilePart.$Properties): Promise<boolean> {
-    if (!this.#over && !this.#stream.send(part)) {
-      await new Promise<void>((resolve) => {
-        this.#resume = resolve;
-      });
-    }
+    this.#mayContinue = Promise.withResolvers();
+    if (!this.#over && !this.#stream.send(part)) await this.#mayContinue.promise;
     return !this.#over;
   }
 }

@@ -66,6 +66,8 @@ export async function onceVipIsKnown<Answer>(
 ): Promise<Answer> {
   const address = parseIpAddress(flow?.destination ?? "");
   if (address !== null && replica.state.vipAt(address) === null)
-    await readPoint(replica, false, Math.min(LOOK_AGAIN_MS, call.deadlineMs / 2)).catch(() => undefined);
+    await readPoint(replica, false, Math.min(LOOK_AGAIN_MS, call.deadlineMs / 2)).catch((caught: unknown) => {
+      if (AnantaError.from(caught).code === "UNAUTHENTICATED") throw caught; // the newest state refuses the caller
+    });
   return answer();
 }

@@ -57,11 +57,12 @@ function handlerOf(row: Row, api: Api, guard: Guard): Handler {
           limit === null
             ? () => row.handle(parts, request, call)
             : async () => limit.answer(await row.handle(parts, limit.request(request), call));
-        return row.read === undefined ? answer() : row.read(api.replica, call, answer, request);
+        return row.read === undefined ? answer() : row.read(parts.replica, call, answer, request);
       });
     case "server-stream":
-      return serverStream(row.method, (request, stream) => {
+      return serverStream(row.method, (request, opened) => {
         requireLoaded(api);
+        const stream = guard.removed?.checking(opened) ?? opened;
         const allowed = guard.limit(row, stream.identity)?.request(request) ?? request;
         const confirmation = confirming(stream.identity, DEFAULT_DEADLINE_MS);
         if (confirmation === undefined) row.handle(api, allowed, stream);

@@ -4,7 +4,7 @@
  *
  * (R1) Each handshake, call and message is checked against the state itself, not against a copy.
  * (R2) A replica may have missed a removal. Before a call it therefore reads the newest state. Without a majority the
- *      call proceeds on the local state, and is checked again before anything is written.
+ *      call proceeds on the local state, and is checked again after each linearizable read and before each write.
  * (R3) The key of a Manager is refused only after the removal of its replica is committed, which may need its vote.
  * (R4) A connection from before a rotation of the CA stays valid only if the state maps its key to its identity.
  * (R5) A credential is accepted only while the state lists it as valid. An unlisted one may be newer than the local
@@ -12,7 +12,7 @@
  */
 import { AnantaError } from "../../../lib/core/errors.js";
 import { type Identity, identityPath } from "../../../lib/core/identity.js";
-import { type CallerFilter, sleep } from "../../../lib/runtime/env.js";
+import { type CallerFilter, type MessageStream, sleep } from "../../../lib/runtime/env.js";
 import type { ReplicaView } from "../../replica-view.js";
 import { isOutOfCluster } from "../../servers/server-watch.js";
 import { refusal } from "../../stages/submission.js";
@@ -79,6 +79,17 @@ export class RemovedServers implements CallerFilter {
     if (problem !== null) throw new AnantaError("UNAUTHENTICATED", problem, { tls: true });
   }
 
+  /** (R1) Returns the stream, which ends before a message to a refused key, as its connection soon will. */
+  checking<Out>(stream: MessageStream<Out, never>): MessageStream<Out, never> {
+    const { peer, identity } = stream;
+    const send = (message: Out): boolean => {
+      const problem = identity && this.refusal(identity);
+      if (problem !== null) stream.end(new AnantaError("UNAVAILABLE", problem));
+      return stream.send(message);
+    };
+    return { peer, identity, send, end: (error) => stream.end(error), listen: (listener) => stream.listen(listener) };
+  }
+
   /**
    * (R2) Checks the key on the newest state, and resolves with the replica view for the call's handler. Rejects with
    * UNAUTHENTICATED if the key is refused, and with UNAVAILABLE or BEHIND if this replica has a leader but does not
@@ -94,19 +105,18 @@ export class RemovedServers implements CallerFilter {
     if (identity.isCredential === true && replica.state.clusterEpoch < replica.config.clusterEpoch)
       throw new AnantaError("UNAVAILABLE", "this replica was restored, and takes no credential before it has a leader");
     if (isNewest) return replica;
-    return {
+    const view: ReplicaView = {
       ...replica,
-      submit: async (submitted, submitMs, wanted) => {
+      whenCaughtUp: (waitMs) => replica.whenCaughtUp(waitMs).then(() => this.check(identity)), // ends `readPoint`
+      submit: (submitted, submitMs, wanted) => {
         const untilMs = replica.env.clock.nowMs() + submitMs;
-        try {
-          await readPoint(replica, false, submitMs);
-          this.check(identity);
-        } catch (caught) {
-          return refusal(AnantaError.from(caught));
-        }
-        return replica.submit(submitted, Math.max(1, untilMs - replica.env.clock.nowMs()), wanted);
+        return readPoint(view, false, submitMs).then(
+          () => replica.submit(submitted, Math.max(1, untilMs - replica.env.clock.nowMs()), wanted),
+          (caught: unknown) => refusal(AnantaError.from(caught)),
+        );
       },
     };
+    return view;
   }
 
   /** Waits for the newest state. Resolves with false if there is no majority, or after a delay with `mayBeBehind`. */

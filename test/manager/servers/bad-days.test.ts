@@ -2,7 +2,10 @@
 import { describe, expect, test } from "vitest";
 import { parse } from "yaml";
 import { cluster, enrolment, operator, servers } from "../../../lib/client/methods.js";
+import { AnantaError } from "../../../lib/core/errors.js";
 import { BACKOFF } from "../../../lib/core/retry.js";
+import type { Channel, Method } from "../../../lib/runtime/env.js";
+import { origins } from "../edge.js";
 import { JoinedSite } from "./joined-site.js";
 import { startRoles } from "./server-roles.js";
 
@@ -88,24 +91,69 @@ test("a backup with --stale waits for the first replica to notice that its major
   expect(await site.ananta(words, "laptop")).toContain("replica 1 last saw a majority");
 });
 
-test("a replica that has missed a removal gives that server no backup of the newer state", async () => {
-  const site = await new JoinedSite("missed").found(3);
-  await site.join(4, { roles: ["host"] });
-  for (const n of [1, 2]) site.world.cut("web3", `web${n}`);
-  await site.call(servers.removeServer, { name: "web4" });
-  await site.world.advance(3_000);
-  const events: unknown[] = [];
-  site
-    .connectAs(4, "operator", 3)
-    .subscribe(cluster.saveSnapshot, {})
-    .listen({
-      message: () => void events.push("a part"),
-      closed: (error) => void events.push(error?.code),
-    });
-  await site.world.advance(100);
-  site.world.heal();
-  await site.world.advance(6_000);
-  expect(events).toEqual(["UNAUTHENTICATED"]);
+describe("a replica that has missed a removal, and catches up during a call of that server,", () => {
+  /** Returns the outcome of `ask`, which begins while the replica is cut off. */
+  async function outcomeOf(ask: (channel: Channel) => Promise<unknown>): Promise<unknown> {
+    const site = await new JoinedSite("missed").found(3);
+    await site.join(4, { roles: ["host"] });
+    for (const n of [1, 2]) site.world.cut("web3", `web${n}`);
+    await site.call(servers.removeServer, { name: "web4" });
+    const objects = [{ metadata: { name: "later" }, vip: { address: "192.0.2.9" } }];
+    await site.call(operator.apply, { origin: origins("desk")(), objects });
+    await site.world.advance(3_000);
+    const outcome = ask(site.connectAs(4, "operator", 3)).catch((caught: unknown) => AnantaError.from(caught).code);
+    await site.world.advance(100);
+    site.world.heal();
+    const result = await site.world.run(outcome, 11_000);
+    await site.world.advance(3_000);
+    expect(site.members).toBe("1 2 3");
+    return result;
+  }
+  const call =
+    <Request>(method: Method<Request, unknown>, request: NoInfer<Request>) =>
+    (channel: Channel) =>
+      channel.call(method, request, { deadlineMs: 10_000 });
+
+  test("gives it no backup of the newer state", async () => {
+    const firstEvent = (channel: Channel) =>
+      new Promise((resolve) => {
+        channel
+          .subscribe(cluster.saveSnapshot, {})
+          .listen({ message: resolve, closed: (error) => resolve(error?.code) });
+      });
+    expect(await outcomeOf(firstEvent)).toBe("UNAUTHENTICATED");
+  });
+
+  test("sends its watch no change of the newer state", async () => {
+    const firstChange = (channel: Channel) =>
+      new Promise((resolve) => {
+        channel.subscribe(operator.watch, { kind: "Vip" }).listen({
+          message: ({ type }) => {
+            if (type !== "progress") resolve(type);
+          },
+          closed: (error) => resolve(error?.code),
+        });
+      });
+    expect(await outcomeOf(firstChange)).toBe("UNAVAILABLE");
+  });
+
+  test.each([
+    ["a list of objects", call(operator.list, { kind: "Vip" })],
+    ["the list of servers", call(servers.listServers, {})],
+    ["the members", call(cluster.members, {})],
+    ["a dry run", call(servers.removeServer, { name: "web1", dryRun: true })],
+    [
+      "a capture of a VIP that it did not know",
+      call(operator.startCapture, { name: "new", vip: "192.0.2.1", forSeconds: 9 }),
+    ],
+    ["to explain a flow to such a VIP", call(operator.explainFlow, { flow: { destination: "192.0.2.1" } })],
+  ])("refuses %s", async (_, ask) => {
+    expect(await outcomeOf(ask)).toBe("UNAUTHENTICATED");
+  });
+
+  test("changes no membership for it", async () => {
+    expect(await outcomeOf(call(cluster.removeReplica, { nodeId: 2, passedOn: true }))).toBe("NOT_LEADER");
+  });
 });
 
 test("an idle site grants SNAT ports again two minutes after a recovery", async () => {
