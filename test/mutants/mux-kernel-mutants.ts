@@ -140,6 +140,18 @@ export const MUX_KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "SYNs that may move a flow take no room from the answers of hosts",
     killers: ["test/linux/mux-tap.test.ts"],
   }),
+  inProgram("urgent-syns-of-flood", "mux-choose.h", {
+    find: "shared.urgent_credit > URGENT_RESERVE",
+    replace: "true",
+    breaks: "a client that uses its port again is served in a SYN flood that repeats its sources",
+    killers: ["test/linux/urgent-credit.test.ts"],
+  }),
+  inProgram("no-urgent-pending-flows", "mux-former.h", {
+    find: "pending.member & IS_CONFIRMED ? HAS_OPENED : 0,",
+    replace: "0,",
+    breaks: "a returning client whose former connection has no entry is served in a flood",
+    killers: ["test/linux/urgent-credit.test.ts"],
+  }),
   inProgram("queues-relays-with-messages", "mux.bpf.c", {
     find: " || has_relay_mark(&ip) ?",
     replace: " ?",

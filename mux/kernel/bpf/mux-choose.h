@@ -130,7 +130,8 @@ static __always_inline struct decision choose_after(const struct former *former,
   bool is_syn = begins_handshake(flow), is_of_rule = flow->kind == RULE_PORT;
   bool is_connection = is_of_rule && flow->protocol == IPPROTO_TCP;
   bool may_go_alone = is_alone && is_of_rule && (is_syn || !is_connection);
-  if (former->dip == UNSURE && !may_go_alone) return without_flow(UNSURE, URGENT); // (C3)
+  enum role urgency = former->marks || shared.urgent_credit > URGENT_RESERVE ? URGENT : STATELESS;
+  if (former->dip == UNSURE && !may_go_alone) return without_flow(UNSURE, urgency); // (C3)
   if (rarely(!flow->kind)) return to_closed_port(flow, former->dip, is_alone);
   if (former->marks & HANDED_OVER && former->dip >= 0 && !is_syn)
     return (struct decision){former->dip, CHANGES, NO_TAG, former->binding};
@@ -144,7 +145,7 @@ static __always_inline struct decision choose_after(const struct former *former,
   bool counts = has_flag(flow, COUNTS) && !is_in_flood && !(former->dip == UNSEEN && vip->rest_ms);
   struct decision decision = bind(flow, former->stays ? former->binding.member : ABSENT, counts);
   if (former->dip == UNSURE || would_move(flow, former, decision)) {
-    if (!may_go_alone) return without_flow(UNSURE, URGENT); // (C3)
+    if (!may_go_alone) return without_flow(UNSURE, urgency); // (C3)
     if (decision.dip >= 0) return (struct decision){decision.dip, MOVES, decision.tag, decision.binding};
   }
   if (former->dip >= 0) decision.role = REOPENS;

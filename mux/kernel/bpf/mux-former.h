@@ -7,10 +7,10 @@
 #include "mux-pending.h"
 
 #define UNSEEN (-4) // a look-up result like ABSENT and UNSURE: the flow has no entry and is not pending
-#define MARKS (CLOSED | HANDED_OVER | HAS_SUCCESSOR)
+#define MARKS (CLOSED | HANDED_OVER | HAS_OPENED | HAS_SUCCESSOR)
 
 // Where a flow's earlier packets went. `dip`: index in `dips`, UNSEEN, UNSURE, or ABSENT if the flow may begin anew.
-// `marks`: the entry's MARKS.
+// `marks`: the entry's MARKS, or HAS_OPENED for a confirmed pending flow; 0 after one datagram, or only SYNs.
 struct former {
   __s32 dip;
   struct binding binding;
@@ -67,7 +67,7 @@ static __always_inline struct former former_of_pending(const struct flow *flow) 
   __s32 dip = binding.member == PINNED ? search_port(binding.generation, DIP_SLOT) : dip_of(binding, flow->protocol);
   const struct cached_syn *cached = cached_syn_of(flow);
   if (dip >= 0 && cached && cached->member != binding.member) dip = UNSURE;
-  return (struct former){dip, binding, 0, !(pending.member & IS_CLOSED)};
+  return (struct former){dip, binding, pending.member & IS_CONFIRMED ? HAS_OPENED : 0, !(pending.member & IS_CLOSED)};
 }
 
 // Fills `former` from the entry if there is one, else from the pending flow. The function is global, so that the
