@@ -37,8 +37,7 @@ export async function* pcapngFile(packets: AsyncIterable<CapturedPacket>): Async
     }
     const dropped = packet.dropped ? `; dropped here: ${packet.dropped}` : "";
     const comment = `${place.kind === "mux" ? "MUX" : "host"} ${place.name}: ${words}${dropped}`;
-    const data = packet.data;
-    const originalBytes = packet.originalBytes;
+    const { data, originalBytes } = packet;
     blocks.push(pcapngPacket(data, packet.timeUs / 1_000, comment, { interfaceIndex, originalBytes }));
     bytes += data.length;
     if (bytes < PART_BYTES) continue;

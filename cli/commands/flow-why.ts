@@ -127,8 +127,7 @@ function muxesOf({ muxes }: ananta.v1.ExplainFlowResponse, record: FlowRecord, n
     const atMs = nowMs - resetMsAgo;
     const isOfThis = hasReset && atMs >= record.firstPacketAtMs - AROUND_MS; // else an older connection was reset
     if (!isOfThis && packets === 0) return [];
-    const resetAtMs = isOfThis ? atMs : null;
-    return [{ name: mux, packets, countsAll, resetAtMs }];
+    return [{ name: mux, packets, countsAll, resetAtMs: isOfThis ? atMs : null }];
   });
 }
 

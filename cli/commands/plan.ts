@@ -168,8 +168,7 @@ function snatTable(context: Context, plans: readonly SnatPlan[]): string {
     one.after.promisedPorts,
     vipsNeeded(one),
   ]);
-  const header = ["VIP", "PORTS", "DIPS", "PORTS-PER-DIP", "MIN-PORTS", "PROMISED", "VIPS-NEEDED"];
-  return context.table(header, rows);
+  return context.table(["VIP", "PORTS", "DIPS", "PORTS-PER-DIP", "MIN-PORTS", "PROMISED", "VIPS-NEEDED"], rows);
 }
 
 /**

@@ -96,8 +96,7 @@ async function list(context: Context, output: Format, command: Command) {
         String(managersLeft ?? "-"),
       ];
     });
-    const columns = ["ID", "ROLES", "USES", "EXPIRES", "STATE", "BY", "MANAGERS-LEFT"];
-    context.printTable(columns, rows);
+    context.printTable(["ID", "ROLES", "USES", "EXPIRES", "STATE", "BY", "MANAGERS-LEFT"], rows);
   }
   return EXIT.ok;
 }

@@ -102,8 +102,7 @@ const CHECK_TIMEOUT_MS = 14_000;
 /** DIPs of all pools that the VIP's rules name. */
 export async function membersOfVip(client: Client, vip: DecodedObject): Promise<readonly string[]> {
   const names = new Set(vipSpecOf(vip).rules.map(({ pool }) => pool));
-  const tenant = metadataOf(vip).tenant;
-  const pools = await readObjects(client, { kind: "BackendPool", tenant });
+  const pools = await readObjects(client, { kind: "BackendPool", tenant: metadataOf(vip).tenant });
   return pools
     .filter((pool) => names.has(metadataOf(pool).name))
     .flatMap((pool) => poolSpecOf(pool).members.map(({ dip }) => dip));

@@ -64,7 +64,6 @@ const spec = record("a mapping with rules", {
   }),
 });
 
-export type SecurityRule = ValueOf<typeof rule>;
 export type SecurityGroupSpec = ValueOf<typeof spec>;
 
 export const SECURITY_GROUP: Definition<SecurityGroupSpec> = {

@@ -79,8 +79,7 @@ export const usage: SnatHandlers["usage"] = async (parts, request, call) => {
   const dip = optionalAddress(request.dip, "dip");
   const tenant = request.tenant === "" ? null : request.tenant;
   const after = spaceOfPage(request.page);
-  const onlyHere = request.onlyHere;
-  const { index, ageMs } = await readPoint(replica, onlyHere || request.stale, budget(call));
+  const { index, ageMs } = await readPoint(replica, request.onlyHere || request.stale, budget(call));
   const { shares: found, end } = replica.state.snatShares({ vip, dip, tenant }, after);
   const shares = found.map((share) => ({
     ...useOf(parts, share),

@@ -173,8 +173,7 @@ export class AgentStreams {
     checks: readonly ananta.v1.FlowCheck.$Properties[],
   ): Promise<readonly ananta.v1.FlowCheckAnswer[] | null> {
     // one stream is enough: every check makes connections to backends
-    const session = this.#newestOf(host);
-    const answer = await session?.ask({ checks: [...checks] }, CHECK_DEADLINE_MS);
+    const answer = await this.#newestOf(host)?.ask({ checks: [...checks] }, CHECK_DEADLINE_MS);
     return answer?.checks ?? null;
   }
 

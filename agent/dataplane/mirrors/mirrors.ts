@@ -15,8 +15,7 @@ import { parseUtcTime } from "../../../lib/core/utc-time.js";
 import type { HostDipItem, HostMirrorItem } from "../../../lib/dataplane/host-items.js";
 import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { addressWords } from "../../../lib/packet/address-words.js";
-import type { TunnelFormat } from "../../../lib/packet/tunnel.js";
-import { CopyWriter, isFamily4 } from "./copy-writer.js";
+import { type CopyRoute, CopyWriter, isFamily4 } from "./copy-writer.js";
 import { COPY_SOURCES, isCopy } from "./is-copy.js";
 import type { MirrorTable } from "./mirror-table.js";
 
@@ -47,15 +46,11 @@ export interface PacketTap {
   takeLost(): number;
 }
 
-export interface MirrorsOptions {
+export interface MirrorsOptions extends Pick<CopyRoute, "mtuBytes" | "format"> {
   readonly table: Pick<MirrorTable, "mirrored">;
   /** Changes whenever any table of the host does. */
   readonly generation: () => number;
   readonly dipOf: (dipId: DipId) => HostDipItem | null;
-  /** Maximum length of a packet in the network, outer header included. */
-  readonly mtuBytes: number;
-  /** Returns the format in which this host sends tunnel packets at the moment. */
-  readonly format: () => TunnelFormat;
   /** Opens taps for exactly these backends. Returns those that exist; packets of the others pass this process. */
   readonly tap: (dipIds: readonly DipId[]) => ReadonlyMap<DipId, PacketTap>;
   /** Called with the backends whose packets must pass this process. */

@@ -132,9 +132,7 @@ export class Addresses {
   /** Returns the address's number, and adds a reference. `NO_ADDRESS`: the text is invalid, or the table is full. */
   take(text: string): number {
     const words = addressWords(text);
-    if (words === null) return NO_ADDRESS;
-    const [a, b, c, d] = words as unknown as readonly [number, number, number, number];
-    return this.takeWords(a, b, c, d);
+    return words === null ? NO_ADDRESS : this.takeWords(words[0]!, words[1]!, words[2]!, words[3]!); // has four words
   }
 
   /** Like `take`, for an address in four words. */
@@ -148,9 +146,7 @@ export class Addresses {
   /** Returns the address's number if it has one, else `NO_ADDRESS`. Adds no reference. */
   find(text: string): number {
     const words = addressWords(text);
-    if (words === null) return NO_ADDRESS;
-    const [a, b, c, d] = words as unknown as readonly [number, number, number, number];
-    return this.findWords(a, b, c, d);
+    return words === null ? NO_ADDRESS : this.findWords(words[0]!, words[1]!, words[2]!, words[3]!); // has four words
   }
 
   /** Like `find`, for an address in four words. */

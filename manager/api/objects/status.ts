@@ -198,8 +198,7 @@ function rulesInForce(vip: VipObject, state: StateMachine): readonly Condition[]
   if (vip.deleting) return [];
   const { count, first } = state.lentPorts(vip.spec, LISTED_MAX);
   if (count === 0) return [];
-  const nowMs = state.clusterTimeMs;
-  const shown = first.map((port) => waitingText(vip.spec.address, port, nowMs)).join("; ");
+  const shown = first.map((port) => waitingText(vip.spec.address, port, state.clusterTimeMs)).join("; ");
   const more = count - first.length;
   return [fails("RulesInForce", "PortsLent", more > 0 ? `${shown}; and ${more} more` : shown)];
 }
