@@ -40,9 +40,11 @@ export const isOfEstablished = (cookie: number): boolean => ((cookie >>> DIP_BIT
 export const isOfReturn = (cookie: number): boolean => cookie >= OF_DIP && isOfEstablished(cookie);
 export const isOfSession = (cookie: number): boolean => cookie !== NO_COOKIE && cookie < OF_DIP;
 
+/** Distance between substitute ports. Near ports would be the client's next ones, or those of its TIME-WAITs. */
+const OTHER_PORT_STEP = 16_001;
 /** Returns the `number`-th substitute for a client's port that is in use at the backend. Number 0: the port itself. */
 export const otherPortOf = (port: number, number: number): number =>
-  number === 0 ? port : 1_024 + ((port - 1_024 + number + 64_512) % 64_512);
+  number === 0 ? port : 1_024 + ((port - 1_024 + number * OTHER_PORT_STEP + 64_512) % 64_512);
 
 /** Parameters shared by all SNAT sessions of one backend, VIP and protocol. */
 export type KernelPortSet = Pick<KernelEndpoint, "dipId" | "protocol" | "locator" | "dip" | "vip" | "mssBytes">;

@@ -3,6 +3,7 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../lib/core/brands.js";
 import { createRandom } from "../../lib/core/random.js";
 import { type HostItem, regionGroup, type SecurityRuleItem } from "../../lib/dataplane/host-items.js";
+import { otherPortOf } from "../../lib/dataplane/kernel-ports.js";
 import {
   AgentBench,
   DIP,
@@ -20,6 +21,8 @@ import { wide, widened } from "./wide.js";
 
 const OTHER_VIP = "203.0.113.11";
 const CLIENT = "198.51.100.7:40000";
+/** The ports that a backend sees instead of that of `CLIENT`. */
+const [SUBSTITUTE, SECOND_SUBSTITUTE] = [otherPortOf(40_000, 1), otherPortOf(40_000, 2)];
 const TERM = { poolId: 1 as PoolId, epoch: 1 };
 const rule = (peer: string, action: "allow" | "deny", ports: readonly string[] = []): SecurityRuleItem => ({
   direction: "in",
@@ -31,6 +34,8 @@ const rule = (peer: string, action: "allow" | "deny", ports: readonly string[] =
 });
 /** Offset of a sequence number that is far outside a connection's window. */
 const STRAY = 900_000_000;
+/** Offset of the sequence numbers of a later connection. */
+const NEW = 4_000_000;
 
 describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${needsRoot})`, (family) => {
   const { dipId, locator } = BACKENDS[family];
@@ -83,6 +88,11 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
   const alone = {
     request: (packet: Uint8Array) => kernel.fromWire(dipId, tunnelled(packet)),
     answer: (packet: Uint8Array) => kernel.fromBackend(dipId, inFamily(packet)),
+  };
+  /** The kernel and its agent, without the comparison. */
+  const withAgent = {
+    request: (packet: Uint8Array) => hosts[0].wireTo(dipId, tunnelled(packet)).toBackend[0] ?? null,
+    answer: (packet: Uint8Array) => hosts[0].fromBackendOf(dipId, inFamily(packet)).toWire[0] ?? null,
   };
   function stall(): void {
     kernel.isAgentLate = true;
@@ -214,9 +224,9 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
     const pair = (by: typeof alone) =>
       [
         connection(by, `${VIP}:80`, `${DIP}:8080`),
-        connection(by, `${OTHER_VIP}:80`, `${DIP}:8080`, CLIENT, "198.51.100.7:40001"),
+        connection(by, `${OTHER_VIP}:80`, `${DIP}:8080`, CLIENT, `198.51.100.7:${SUBSTITUTE}`),
       ] as const;
-    const TURNED = ["40001 > 8080", "80 > 40000"];
+    const TURNED = [`${SUBSTITUTE} > 8080`, "80 > 40000"];
     beforeEach(() => start(SHARED));
 
     it.each([0, 300, 5_000])("show another port of a client whose first connection is %i ms old", (ms) => {
@@ -244,12 +254,77 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       expect([pair(both)[1].talk(), openFlows()]).toEqual([TURNED, 2]);
     });
 
-    it("show the client's own port once its other connection has ended", () => {
+    it("show the client's own port some seconds after its other connection has ended", () => {
       const first = connection(both, `${VIP}:80`, `${DIP}:8080`);
       first.open();
       first.close();
+      for (const ms of [20, 7_000]) tick(ms);
       expect(connection(both, `${OTHER_VIP}:80`, `${DIP}:8080`).open()[0]).toBe("40000 > 8080");
       expect(kernel.translated).toBe(9);
+    });
+
+    it("keep each VIP's connections out of the TIME-WAIT of the other's, when the client takes turns", () => {
+      for (let round = 0; round < 3; round++) {
+        const seen = pair(both).map((steps) => [steps.open()[0], steps.close()[1], hosts[0].tookLast]);
+        expect(seen).toEqual(["40000 > 8080", TURNED[0]].map((ports) => [ports, ports, true]));
+        tick(500);
+      }
+    });
+
+    it("leave a client its next ports, which it uses soon", () => {
+      for (const steps of pair(both)) steps.open();
+      for (const port of [40_001, 40_002, 40_003])
+        expect(connection(both, `${VIP}:80`, `${DIP}:8080`, `198.51.100.7:${port}`).open()[0]).toBe(`${port} > 8080`);
+    });
+
+    describe("when the client uses the port of a connection again that had a substitute,", () => {
+      const seenAs = (port: number) =>
+        connection(withAgent, `${OTHER_VIP}:80`, `${DIP}:8080`, CLIENT, `198.51.100.7:${port}`);
+      const fromSubstitute = (by: typeof alone) =>
+        connection(by, `${VIP}:80`, `${DIP}:8080`, `198.51.100.7:${SUBSTITUTE}`);
+
+      /** Returns the steps of the new connection, whose SYN has met the TIME-WAIT of another one. */
+      function meetTimeWait() {
+        const [former, other] = [seenAs(SECOND_SUBSTITUTE), fromSubstitute(withAgent)];
+        for (const steps of [pair(withAgent)[0], other, former]) expect(steps.open()).not.toContain("none");
+        other.close();
+        for (const ms of [20, 7_000]) tick(ms);
+        former.close();
+        const steps = seenAs(SUBSTITUTE);
+        expect([steps.fromClient("S", NEW, 0), steps.fromBackend("A", STRAY, STRAY)]).toEqual(TURNED);
+        return steps;
+      }
+
+      it("send its reset to the TIME-WAIT that has answered the SYN", () => {
+        expect(meetTimeWait().fromClient("R", STRAY, 0)).toBe(TURNED[0]);
+      });
+
+      it("send the ACK where the agent has sent the copy of the SYN", () => {
+        const steps = meetTimeWait();
+        steps.fromClient("R", STRAY, 0);
+        const ports = steps.fromClient("S", NEW, 0);
+        expect(seenAs(Number.parseInt(ports)).fromBackend("SA", 0, NEW + 1)).toBe("80 > 40000");
+        expect([steps.fromClient("A", NEW + 1, 1), steps.fromClient("PA", NEW + 1, 1)]).toEqual([ports, ports]);
+      });
+
+      it("still deliver the last segments of the former connection without the agent", () => {
+        stall();
+        const [first, second] = pair(alone);
+        for (const steps of [first, second]) steps.open();
+        second.close();
+        expect([second.fromClient("FA", 1, 2), second.fromClient("A", 2, 2)]).toEqual([TURNED[0], TURNED[0]]);
+      });
+
+      it("choose another one if an open connection has taken the former", () => {
+        const [first, second] = pair(both);
+        for (const steps of [first, second]) steps.open();
+        second.fromClient("FA", 1, 1); // after the client's close, the agent keeps the entry for a minute
+        second.fromBackend("FA", 1, 2);
+        second.fromClient("A", 2, 2);
+        for (const ms of [20, 7_000]) tick(ms);
+        expect(fromSubstitute(both).open()[0]).toBe(TURNED[0]);
+        expect(second.fromClient("S", NEW, 0)).toBe(`${SECOND_SUBSTITUTE} > 8080`);
+      });
     });
 
     it("keep the ports of a connection through a stray reset", () => {
@@ -277,8 +352,8 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       for (const ms of [0, 20, 300, 5_000]) {
         tick(ms);
         const seen = [VIP, OTHER_VIP].map((vip) => portsOf(both.request(udp(CLIENT, `${vip}:80`))));
-        expect([seen, hosts[0].tookLast]).toEqual([["40000 > 8080", "40001 > 8080"], true]);
-        for (const port of [40_000, 40_001]) both.answer(udp(`${DIP}:8080`, `198.51.100.7:${port}`));
+        expect([seen, hosts[0].tookLast]).toEqual([["40000 > 8080", TURNED[0]], true]);
+        for (const port of [40_000, SUBSTITUTE]) both.answer(udp(`${DIP}:8080`, `198.51.100.7:${port}`));
       }
     });
 
@@ -292,6 +367,36 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       // The backend answers such a SYN with the numbers of the open connection.
       expect([first.fromBackend("A", 1, 1), hosts[0].tookLast]).toEqual(["80 > 40000", false]);
       expect(second.open().slice(0, 2)).toEqual(TURNED);
+    });
+
+    describe("and a connection that only the agent knows, which the backend has closed,", () => {
+      function halfClosed() {
+        const first = connection(withAgent, `${VIP}:80`, `${DIP}:8080`);
+        hosts[0].agent.watch([{ isAll: true, vip: null, dipIds: new Set<DipId>(), locators: [] }]);
+        first.open();
+        hosts[0].agent.watch([]);
+        first.fromBackend("FA", 1, 1);
+        return first;
+      }
+
+      it("let its client finish", () => {
+        const first = halfClosed();
+        expect(pair(withAgent)[1].open().slice(0, 2)).toEqual(TURNED);
+        expect([first.fromClient("FA", 1, 2), first.fromBackend("A", 2, 2)]).toEqual(["40000 > 8080", "80 > 40000"]);
+      });
+
+      it("do so after a minute, too", () => {
+        const first = halfClosed();
+        for (const ms of [20, 60_000]) tick(ms);
+        expect(pair(withAgent)[1].open().slice(0, 2)).toEqual(TURNED);
+        expect(first.fromClient("FA", 1, 2)).toBe("40000 > 8080");
+      });
+
+      it("do not wait for a late agent", () => {
+        halfClosed();
+        stall();
+        expect(connection(alone, `${OTHER_VIP}:80`, `${DIP}:8080`).open()).not.toContain("none");
+      });
     });
 
     it("keep a connection without an entry through a change of other endpoints", () => {

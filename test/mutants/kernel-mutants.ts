@@ -233,4 +233,23 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     breaks: "the outer header of a SYN with a backend tag has a valid checksum",
     killers: ["test/linux/mux-equality.test.ts"],
   },
+  // ---- substitute ports ----
+  {
+    name: "closed-flow-takes-next-segments",
+    file: "agent/kernel/bpf/connections.h",
+    program: "host",
+    find: " || pending->tcp_state.next[0] - meta->sequence > RESET_BEHIND_MAX);",
+    replace: ");",
+    breaks: "all segments of a connection reach the backend with one client port",
+    killers: ["test/linux/endpoint-kinds.test.ts"],
+  },
+  {
+    name: "kernel-takes-port-in-time-wait",
+    file: "agent/kernel/bpf/connections.h",
+    program: "host",
+    find: " && !(is_avoided && is_on_time)",
+    replace: "",
+    breaks: "a SYN does not meet the TIME-WAIT of a busy port of another VIP",
+    killers: ["test/linux/endpoint-kinds.test.ts"],
+  },
 ];

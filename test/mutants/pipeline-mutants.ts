@@ -143,4 +143,20 @@ export const PIPELINE_MUTANTS: readonly Mutant[] = [
     breaks: "a packet is relayed to another MUX at most once",
     killers: ["test/packet/fixtures/fixtures.test.ts"],
   },
+  {
+    name: "substitute-ports-are-adjacent",
+    file: "lib/dataplane/kernel-ports.ts",
+    find: "const OTHER_PORT_STEP = 16_001;",
+    replace: "const OTHER_PORT_STEP = 1;",
+    breaks: "a substitute port is none of the client's next ports",
+    killers: ["test/agent/dataplane/inbound.test.ts"],
+  },
+  {
+    name: "detached-entry-blocks-syn",
+    file: "agent/dataplane/flows/reused-entries.ts",
+    find: "if (isTaken || tables",
+    replace: "if (tables",
+    breaks: "a SYN is served although another flow has taken the ports of its former connection",
+    killers: ["test/agent/dataplane/inbound.test.ts"],
+  },
 ];

@@ -15,7 +15,7 @@ import { WELL_KNOWN_PORT_MAX } from "../inbound-admission.js";
 import { REMOTE } from "../records/flow-history.js";
 import { isIpv6Number } from "../tables/addresses.js";
 import { CONTINUE, type Verdict } from "../verdict.js";
-import { HALF_OPEN, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-queues.js";
+import { HALF_OPEN, HOLD_OWN, UDP_ACTIVE, UDP_UNANSWERED } from "./nat-queues.js";
 import { INBOUND, OUTBOUND } from "./nat-state.js";
 import { isServed } from "./tcp-track.js";
 import type { UnknownFlows } from "./unknown-flows.js";
@@ -258,6 +258,10 @@ export class InboundEntries {
     const { dip, remoteInside, dipPort, remotePortInside, protocol, slot } = packet.flow;
     const other = nat.findInside(dip, remoteInside, dipPort, remotePortInside, protocol, slot);
     if (other === NOT_FOUND) return true;
+    // The backend's TIME-WAIT may refuse a SYN to another VIP, and a busy port is in TIME-WAIT for each copy of it.
+    const isChoice = packet.origin === FROM_MUX && packet.deliveredTo === 0 && !this.#parts.tables.carriers.has(slot);
+    const meetsTimeWait = isChoice && startsTcpFlow(packet.inner) && nat.state(other) === HOLD_OWN;
+    if (meetsTimeWait && this.#chooseOtherPort(packet)) return true;
     if (!nat.isClosed(other) && !this.#isUnansweredDatagram(other) && !this.#isDisplaced(other, packet))
       return packet.origin !== FROM_FABRIC && !packet.isFromBackend && this.#chooseOtherPort(packet);
     this.#detach(other);

@@ -40,20 +40,21 @@ export function hasLostEndpoint(parts: HostParts, entry: number): boolean {
   return endpoint === NOT_FOUND || parts.tables.endpoints.isEnded(endpoint);
 }
 
-/** True if the entry's endpoint leads to another port or address of the backend by now. */
-function leadsElsewhere(parts: HostParts, entry: number): boolean {
+/** True if another flow has taken the entry's ports, or if it is closed and its endpoint leads elsewhere by now. */
+function isOutdated(parts: HostParts, entry: number): boolean {
   const { nat, tables } = parts;
-  const endpoint = endpointOf(parts, entry);
+  const isTaken = nat.isDetached(entry) && nat.holderOfInside(entry) !== NOT_FOUND;
+  const endpoint = isTaken || nat.isClosed(entry) ? endpointOf(parts, entry) : NOT_FOUND;
   if (endpoint === NOT_FOUND) return false;
-  if (tables.endpoints.dipPortFor(endpoint, nat.vipPort(entry)) !== nat.dipPort(entry)) return true;
+  if (isTaken || tables.endpoints.dipPortFor(endpoint, nat.vipPort(entry)) !== nat.dipPort(entry)) return true;
   return tables.endpoints.isFloating(endpoint) !== (nat.dip(entry) === nat.vip(entry));
 }
 
-/** Ends the closed entry that a client's SYN has matched, if the rule now leads to another port or address. */
+/** Ends the entry that a client's SYN has matched, if the new connection needs other ports at the backend. */
 export function endIfOutdated(parts: HostParts, life: Life, packet: HostPacket, nowMs: number): void {
   const { nat } = parts;
   const { entry, inner } = packet;
-  if (entry === NOT_FOUND || !startsTcpFlow(inner) || !nat.isClosed(entry) || !leadsElsewhere(parts, entry)) return;
+  if (entry === NOT_FOUND || !startsTcpFlow(inner) || !isOutdated(parts, entry)) return;
   life.end(entry, endOf(nat, entry), nowMs);
   packet.entry = NOT_FOUND;
 }

@@ -14,6 +14,8 @@
 
 #define WELL_KNOWN_PORT_MAX 1023
 #define OTHER_PORTS 3                // substitute client ports to try, as in `lib/dataplane/kernel-ports.ts`
+#define OTHER_PORT_STEP 16001        // distance between them, likewise
+#define AVOIDED_SEEN 1907            // 2 s, more than the time between the first copies of a SYN
 #define COOKIE_OTHER_SHIFT 29        // position in the cookie of the substitute port's number (`other_port`)
 #define COOKIE_ESTABLISHED (1 << 28) // from the wire: the first logged segment of an established connection
 #define COOKIE_RETURNED (1 << 28)    // from the backend: the kernel has returned the SYN that this reset refuses
@@ -109,10 +111,10 @@ static __always_inline struct flow_key inside_key_of(const struct packet_meta *m
                            meta->key.source_port, (__u8)meta->key.protocol};
 }
 
-// Returns the client's port plus `other`, wrapped into the ports above 1023, like `otherPortOf`. 0 keeps the port.
+// Returns a substitute for the client's port, above 1023, like `otherPortOf`. If `other` is 0, the port is kept.
 static __always_inline __u16 other_port(__u16 port, __u32 other) {
   const __u32 first = WELL_KNOWN_PORT_MAX + 1, ports = 65536 - first;
-  return other ? bpf_htons(first + (bpf_ntohs(port) - first + other + ports) % ports) : port;
+  return other ? bpf_htons(first + (bpf_ntohs(port) - first + other * OTHER_PORT_STEP + ports) % ports) : port;
 }
 
 // True if the flow of this entry still uses its ports, so that another flow must not get them.
@@ -132,11 +134,16 @@ static __noinline int choose_port(const struct packet_meta *meta, struct flow_ke
     inside->destination_port = other_port(meta->key.source_port, other);
     struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, inside);
     bool is_over = pending && pending->closed == BOTH_CLOSED;
-    if (pending && is_of_client(pending, meta) && !(is_over && may_be_first)) return other;
+    // A segment beyond the end of a closed connection belongs to the next one, which may have another port.
+    bool is_of_next = is_over && (may_be_first || pending->tcp_state.next[0] - meta->sequence > RESET_BEHIND_MAX);
+    if (pending && is_of_client(pending, meta) && !is_of_next) return other;
     if (!may_be_first || free >= 0) continue;
+    // Another flow's recent port is avoided: if it is busy, each copy of the SYN would meet a new TIME-WAIT.
+    bool is_on_time = !is_agent_late(state, seen_now());
+    bool is_avoided = is_over && !is_of_client(pending, meta) && seen_now() - pending->begun < AVOIDED_SEEN;
     // An entry with a stage below UNLOGGED names no VIP, so it may belong to this very flow.
-    if (pending && pending->stage < UNLOGGED && !is_over && !is_agent_late(state, seen_now())) return -1;
-    if ((!pending || !holds_ports(pending)) && !find_flow(inside)) free = other;
+    if (pending && pending->stage < UNLOGGED && (!is_over || is_avoided) && is_on_time) return -1;
+    if ((!pending || !holds_ports(pending)) && !(is_avoided && is_on_time) && !find_flow(inside)) free = other;
   }
   inside->destination_port = other_port(meta->key.source_port, free > 0 ? free : 0);
   return is_offloaded ? 0 : free;

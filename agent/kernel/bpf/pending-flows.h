@@ -152,7 +152,7 @@ static __always_inline void follow_unlogged(const struct packet_meta *meta, stru
 static __always_inline void track_closed(struct pending_flow *pending, const struct endpoint *endpoint,
                                          enum closed by) {
   pending->closed |= by;
-  if (pending->stage == UNLOGGED) pending->begun = seen_now();
+  if (pending->stage == UNLOGGED || pending->stage == WITH_AGENT) pending->begun = seen_now();
   if (pending->seat != HAS_SEAT || by == CLIENT_CLOSED) return;
   pending->seat = NEEDS_NO_SEAT;
   if (endpoint) free_seat(endpoint);

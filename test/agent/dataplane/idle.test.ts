@@ -62,7 +62,7 @@ describe("an idle connection", () => {
     const second = "203.0.113.11";
     const bench = new AgentBench([...HOST, { ...endpointItem(80, 8_080, 1, second), idleSeconds: 60 } as HostItem]);
     established(bench);
-    const seen = "198.51.100.7:40001"; // the client of the second VIP as the backend sees it
+    const seen = "198.51.100.7:56001"; // the client of the second VIP as the backend sees it
     bench.fromMux(tcp(CLIENT, `${second}:80`, "S", { sequence: 100 }));
     bench.fromBackend(tcp(`${DIP}:8080`, seen, "SA", { sequence: 5_000, acknowledgement: 101 }));
     bench.fromMux(tcp(CLIENT, `${second}:80`, "A", { sequence: 101, acknowledgement: 5_001 }));

@@ -130,9 +130,9 @@ describe("inbound NAT with direct return", () => {
       { flow: `${second}:81 > ${CLIENT}` },
     ]);
     expect(bench.fromMux(tcp(CLIENT, `${second}:80`, "S")).toBackend.map(read)).toMatchObject([
-      { flow: `198.51.100.7:40001 > ${DIP}:8080` },
+      { flow: `198.51.100.7:56001 > ${DIP}:8080` },
     ]);
-    expect(bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:40001", "SA")).toWire.map(read)).toMatchObject([
+    expect(bench.fromBackend(tcp(`${DIP}:8080`, "198.51.100.7:56001", "SA")).toWire.map(read)).toMatchObject([
       { flow: `${second}:80 > ${CLIENT}` },
     ]);
     expect(bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
@@ -213,9 +213,11 @@ describe("a client that reuses its port", () => {
     const bench = twoVips();
     runAndClose(bench, VIP);
     expect(bench.fromMux(tcp(CLIENT, `${second}:80`, "S")).toBackend).toHaveLength(1);
-    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toBackend).toEqual([]);
     expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A")).toBackend).toEqual([]);
-    expect(bench.drops()).toEqual({ flow_conflict: 2 });
+    expect(bench.fromMux(tcp(CLIENT, `${VIP}:80`, "S")).toBackend.map(read)).toMatchObject([
+      { flow: `198.51.100.7:56001 > ${DIP}:8080` },
+    ]);
+    expect(bench.drops()).toEqual({ flow_conflict: 1 });
     expect(bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "SA")).toWire.map(read)).toMatchObject([
       { flow: `${second}:80 > ${CLIENT}` },
     ]);

@@ -30,6 +30,7 @@ import { regions } from "./regions.js";
 import { resets } from "./resets.js";
 import { scope } from "./scope.js";
 import { security } from "./security.js";
+import { sharedPort } from "./shared-port.js";
 import { smallSites } from "./small-sites.js";
 import { tenants } from "./tenants.js";
 import { traffic } from "./traffic.js";
@@ -57,6 +58,7 @@ export const siteChecks = (muxes: number): readonly Check[] => [
   ...tenants,
   ...pools,
   ...balancing,
+  sharedPort,
   ...manyMuxes(muxes),
   ...regions,
   ...deadHosts,
