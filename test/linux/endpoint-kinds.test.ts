@@ -286,10 +286,11 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6"] as const)(`endpoints with %s (${n
       /** Returns the steps of the new connection, whose SYN has met the TIME-WAIT of another one. */
       function meetTimeWait() {
         const [former, other] = [seenAs(SECOND_SUBSTITUTE), fromSubstitute(withAgent)];
-        for (const steps of [pair(withAgent)[0], other, former]) expect(steps.open()).not.toContain("none");
-        other.close();
-        for (const ms of [20, 7_000]) tick(ms);
-        former.close();
+        for (const steps of [pair(withAgent)[0], other]) expect(steps.open()).not.toContain("none");
+        for (const ms of [20, 3_000]) tick(ms);
+        expect(former.open()[0]).toBe(`${SECOND_SUBSTITUTE} > 8080`);
+        for (const steps of [other, former]) steps.close();
+        tick();
         const steps = seenAs(SUBSTITUTE);
         expect([steps.fromClient("S", NEW, 0), steps.fromBackend("A", STRAY, STRAY)]).toEqual(TURNED);
         return steps;
