@@ -72,8 +72,7 @@ async function reset(context: Context, command: Command) {
 async function explain(context: Context, words: readonly string[], command: Command) {
   const { output } = command.opts<{ readonly output: Format }>();
   const flow = parseFlow(words);
-  const client = context.client(command);
-  const { response } = await client.read(operator.explainFlow, { flow });
+  const { response } = await context.client(command).read(operator.explainFlow, { flow });
   const { steps, dip, host, muxes } = response;
   const exitCode = dip === "" || host === "" ? EXIT.unhealthy : EXIT.ok;
   if (isStructured(output)) {

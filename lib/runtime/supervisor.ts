@@ -62,7 +62,6 @@ async function loadServiceManager(): Promise<typeof serviceManager> {
 }
 
 function statusLine(checks: readonly Check[]): string {
-  const failed = checks.filter(({ ok }) => !ok);
-  const missing = failed.map(({ name, reason }) => `${name}: ${reason ?? "not ready"}`);
+  const missing = checks.filter(({ ok }) => !ok).map(({ name, reason }) => `${name}: ${reason ?? "not ready"}`);
   return `STATUS=${missing.length === 0 ? "ready" : `not ready: ${missing.join("; ")}`}`;
 }
