@@ -108,14 +108,15 @@ export class NewFlows {
     return this.#kernel.pending.hasLeft(tableHash, words[at + NEW_FLOW.binding + BINDING.member]!);
   }
 
-  /** True if a newer connection is open in `entry`. Each CPU has its own ring, so its records may have come first. */
+  /** True if a newer connection has the entry's ports. Each CPU has its own ring, so its records may come first. */
   #isOfFormerConnection(entry: number, words: Int32Array, at: number): boolean {
     const [flows, tables] = [this.#flows, this.#tables];
     const port = words[at + NEW_FLOW.id + ID.ports]! & 0xffff;
     const rule = ruleOf(ownerOfPort(tables, flows.vipId(entry), flows.protocol(entry), port));
     if (rule === NOT_FOUND || !tables.rules.counts(rule)) return false; // the SYN cache may have an outdated record
-    const isn = tables.synCache.openIsn(flows.index.tableHashAt(entry), flows.member(entry));
-    return isn !== null && (words[at + NEW_FLOW.is_end] === 1 || words[at + NEW_FLOW.isn] !== isn);
+    const tableHash = flows.index.tableHashAt(entry);
+    if (words[at + NEW_FLOW.is_end] === 1) return tables.synCache.isOpenAt(tableHash, flows.member(entry));
+    return tables.synCache.hasOtherIsn(tableHash, words[at + NEW_FLOW.isn]!);
   }
 
   /** Returns the entry of the record's flow, or `NOT_FOUND`. Fills `#header`. */

@@ -159,4 +159,12 @@ export const PIPELINE_MUTANTS: readonly Mutant[] = [
     breaks: "a SYN is served although another flow has taken the ports of its former connection",
     killers: ["test/agent/dataplane/inbound.test.ts"],
   },
+  {
+    name: "former-syn-replaces-handshake",
+    file: "mux/dataplane/new-flows.ts",
+    find: "return tables.synCache.hasOtherIsn(tableHash, words[at + NEW_FLOW.isn]!);",
+    replace: "return false;",
+    breaks: "a handshake ends at the member of its SYN, in whatever order the CPUs' reports are read",
+    killers: ["test/linux/returning-clients.test.ts"],
+  },
 ];

@@ -52,12 +52,16 @@ export class SynCache {
     return isCopy ? this.#words[at + RECORD.member]! : NOT_FOUND;
   }
 
-  /** Returns the ISN of the flow's connection if that is open at `member`, else null. */
-  openIsn(tableHash: number, member: number): number | null {
+  /** True if the flow's connection is open at `member`. */
+  isOpenAt(tableHash: number, member: number): boolean {
     const words = this.#words;
     const at = this.#find(tableHash);
-    const isOpen = at !== NOT_FOUND && words[at + RECORD.stage] === OPEN && words[at + RECORD.member] === member;
-    return isOpen ? words[at + RECORD.sequence]! : null;
+    return at !== NOT_FOUND && words[at + RECORD.stage] === OPEN && words[at + RECORD.member] === member;
+  }
+
+  /** True if the flow's newest handshake, complete or not, has another ISN than `sequence`. */
+  hasOtherIsn(tableHash: number, sequence: number): boolean {
+    return this.#find(tableHash) !== NOT_FOUND && this.memberOfCopy(tableHash, sequence) === NOT_FOUND;
   }
 
   /** True if the record for this table hash has the half-open rival of another flow. */
