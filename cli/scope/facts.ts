@@ -66,8 +66,7 @@ export interface HostFacts {
 }
 
 export async function readSite(client: Client): Promise<SiteFacts> {
-  const surveys = await client.survey();
-  const { replicas, muxes, hosts } = clusterView(surveys, client.clock.wallMs());
+  const { replicas, muxes, hosts } = clusterView(await client.survey(), client.clock.wallMs());
   const allAnswer = replicas.every(({ answer }) => answer !== null);
   return {
     muxes: muxes.flatMap((row) => muxProblem(row, allAnswer)),

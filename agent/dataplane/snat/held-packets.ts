@@ -106,8 +106,7 @@ export class HeldPackets {
     if (record === NO_RECORD) return false;
     const ports = (inner.sourcePort << 16) | inner.destinationPort;
     const word = (inner.protocol << 24) | slot;
-    const hash = mixWords(source, destination, ports, word);
-    this.#flows.insert(record, hash, source, destination, ports, word);
+    this.#flows.insert(record, mixWords(source, destination, ports, word), source, destination, ports, word);
     this.#addresses.keep(source);
     this.#addresses.keep(destination);
     this.store.copyIn(batch, inner.offset, this.offset(record), inner.totalBytes);

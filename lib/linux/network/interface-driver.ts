@@ -81,8 +81,7 @@ function xdpFeatures(link: number): XdpFeatures | null {
     const [device] = netlink.ask({ type: id, body: joined([Uint8Array.of(NETDEV_CMD_DEV_GET, 1, 0, 0), index]) });
     const bits = device && attributes(device.body, GENL_HEADER_BYTES).get(NETDEV_A_DEV_XDP_FEATURES);
     if (bits === undefined) return null;
-    const features = bits.getBigUint64(0, true);
-    return { isNative: (features & NETDEV_XDP_ACT_BASIC) !== 0n };
+    return { isNative: (bits.getBigUint64(0, true) & NETDEV_XDP_ACT_BASIC) !== 0n };
   } catch (caught) {
     if (caught instanceof NetlinkError) return null; // older kernels lack this family
     throw caught;
