@@ -40,12 +40,13 @@ import { SlotHash } from "./tables/slot-hash.js";
 /** Maximum number of flows in `#asked`, and in `#displaced`. The oldest one is evicted. */
 const SEARCHES_MAX = 10_000;
 
-/** Ids of DIPs by a flow's addresses and ports. In `#displaced`, each has the time of the move in ms. */
-type DipsByFlow = Map<string, Map<number, number>>;
+/** Ids of DIPs. In `#displaced`, each has the time of the move, and the client port that its backend has seen. */
+type Dips = Map<number, readonly [atMs: number, portInside: number]>;
+type DipsByFlow = Map<string, Dips>;
 
 export class DipChoice {
-  /** True if the last packet of `forPacket` returns to a former DIP (L5). It then needs no second chance. */
-  hasReturned = false;
+  /** If the last packet of `forPacket` returns to a former DIP (L5): the client port that this saw. Otherwise null. */
+  formerPort: number | null = null;
   readonly #parts: HostParts;
   readonly #life: FlowLife;
   readonly #hash: SlotHash;
@@ -64,7 +65,7 @@ export class DipChoice {
   /** Sets the DIP of a decapsulated packet that has ports, or needs none. */
   forPacket(packet: HostPacket, nowMs: number): void {
     const { tables, nat } = this.#parts;
-    this.hasReturned = false;
+    this.formerPort = null;
     if (!tables.locators.isShared(packet.slot)) return;
     const entry = this.#entryOf(packet, nowMs);
     const chosen = entry === NOT_FOUND ? this.#withoutEntry(packet, nowMs) : this.#forEntry(packet, entry, nowMs);
@@ -153,7 +154,7 @@ export class DipChoice {
     const { nat, tables } = this.#parts;
     const mayReturn = this.#flow.protocol === PROTOCOL_TCP && !nat.isClosed(entry) && !isForeign(nat, entry); // (L5)
     if (mayReturn) {
-      this.#dipsIn(this.#displaced).set(tables.dipId(nat.dipSlot(entry)), nowMs);
+      this.#dipsIn(this.#displaced).set(tables.dipId(nat.dipSlot(entry)), [nowMs, nat.remotePortInside(entry)]);
       this.#life.unknown.displacedAtMs = nowMs;
     }
     this.#end(entry, nowMs, mayReturn && tables.carriers.has(nat.dipSlot(entry)));
@@ -172,9 +173,9 @@ export class DipChoice {
   }
 
   /** Returns the DIPs of the current flow, which it adds to `flows` if necessary. */
-  #dipsIn(flows: DipsByFlow): Map<number, number> {
+  #dipsIn(flows: DipsByFlow): Dips {
     const key = this.#key();
-    const dipIds = flows.get(key) ?? new Map<number, number>();
+    const dipIds: Dips = flows.get(key) ?? new Map();
     if (flows.size >= SEARCHES_MAX) flows.delete(flows.keys().next().value!); // it is not empty
     flows.set(key, dipIds);
     return dipIds;
@@ -244,23 +245,24 @@ export class DipChoice {
       return named !== 0 ? this.#slotOf(named) : isCopy ? NOT_FOUND : this.#byPort();
     }
     const former = this.#takeDisplaced(packet, entry, nowMs);
-    this.hasReturned = former !== NOT_FOUND;
-    if (this.hasReturned) return former;
+    if (former !== NOT_FOUND) return former;
     const mayBeHere = this.#life.unknown.hasInbound(PROTOCOL_TCP, nowMs) && this.#life.isForeign(entry, nowMs);
     return mayBeHere && rule !== NOT_FOUND ? this.#nextSharer(rule, dipId) : NOT_FOUND;
   }
 
-  /** Returns a DIP from which the flow was moved recently, each one once (L5). */
+  /** Returns a DIP from which the flow was moved recently, each one once (L5). Sets `formerPort`. */
   #takeDisplaced({ batch, inner }: HostPacket, entry: number, nowMs: number): number {
     const { nat } = this.#parts;
     if (!this.#life.unknown.hasDisplaced(nowMs) || !isForeign(nat, entry)) return NOT_FOUND;
     if (nat.history.fitsSynAck(entry, batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT)))
       return NOT_FOUND;
     const dipIds = this.#displaced.get(this.#key());
-    for (const [dipId, atMs] of dipIds ?? []) {
+    for (const [dipId, [atMs, portInside]] of dipIds ?? []) {
       dipIds?.delete(dipId);
       const slot = this.#slotOf(dipId);
-      if (nowMs - atMs < DISPLACED_MS && slot !== nat.dipSlot(entry) && this.#isOpen(dipId)) return slot;
+      if (nowMs - atMs >= DISPLACED_MS || slot === nat.dipSlot(entry) || !this.#isOpen(dipId)) continue;
+      this.formerPort = portInside;
+      return slot;
     }
     return NOT_FOUND;
   }
@@ -273,7 +275,7 @@ export class DipChoice {
     const { owners, hasher, endpoints } = this.#parts.tables;
     if (hasher === null) return NOT_FOUND;
     const { remote, vip, vipPort, ports, protocol } = this.#flow;
-    const asked = this.#dipsIn(this.#asked).set(refusing, 0);
+    const asked = this.#dipsIn(this.#asked).set(refusing, [0, 0]);
     const hash = this.#hash.of(hasher, remote, vip, ports, protocol, owners.distribution(rule));
     const count = owners.addFallbacks(rule, hash, owners.lookUp(owners.poolId(rule), hash));
     const order = [...owners.owners.subarray(0, count), ...endpoints.dipsAt(vip, protocol, vipPort)];

@@ -92,6 +92,27 @@ describe("a connection at a shared locator", () => {
     expect([refusalsOf("SA", 40_000), refusalsOf("A", 40_001)]).toEqual([0, 1]);
   });
 
+  it.each(["is open", "has ended"])("returns by its substitute port, if the other flow %s", (state) => {
+    const otherVip = "203.0.113.99";
+    const bench = new AgentBench([...ITEMS, endpointItem(80, 8_080, 2, otherVip)]);
+    const deliver = (dipId: number, flags: string, sequence: number, acknowledgement = 0) => {
+      const packet = tcp(`${CLIENT}:40000`, `${VIP}:80`, flags, { sequence, acknowledgement });
+      return bench.wireTo(dipId, encapsulate(packet, MUX, NODE)).toBackend.map((sent) => read(sent).flow);
+    };
+    const [substitute, first] = [`${CLIENT}:56001`, "10.0.0.2:8080"];
+    fromMux(bench, tcp(`${CLIENT}:40000`, `${otherVip}:80`, "S"));
+    expect(deliver(2, "S", 100)).toEqual([`${substitute} > ${first}`]);
+    bench.fromBackendOf(2, tcp(first, substitute, "SA", { sequence: 500, acknowledgement: 101 }));
+    if (state === "has ended") answer(bench, 2, "RA");
+    bench.change(upsert(table(2, 3)));
+    const second = [`${CLIENT}:40000`, "10.0.0.3:8080"] as const;
+    expect(deliver(3, "S", 100)).toEqual([second.join(" > ")]);
+    bench.fromBackendOf(3, tcp(second[1], second[0], "SA", { sequence: 9_000_000, acknowledgement: 101 }));
+    deliver(3, "A", 101, 501);
+    bench.fromBackendOf(3, tcp(second[1], second[0], "R", { sequence: 501 }));
+    expect(deliver(2, "A", 101, 501)).toEqual([`${substitute} > ${first}`]);
+  });
+
   it("goes to a member that takes new connections if the slot's owner is on another host", () => {
     const bench = new AgentBench([...ITEMS, owner(9, "10.0.9.9"), table(2, 1, 3, 9)]);
     const syns = Array.from({ length: 100 }, (_, n) => segment("S", 40_000 + n));
