@@ -10,6 +10,7 @@ import { AgentBench, DIP, endpointItem, MUX, type Sent, upsert, VIP } from "../a
 import { encapsulate, SEED, tcp, type TcpOptions } from "../packet/packet-kit.js";
 import { HostKernel, KernelHost, BACKEND_ITEMS, BACKENDS } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
+import { RETURNABLE_TTL, withOuterTtl } from "./outer-ttl.js";
 import { wide, widened } from "./wide.js";
 
 /** Outer IP, inner IP and UDP. */
@@ -156,17 +157,20 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
   });
 
   it.each([false, true])(
-    "lets a refusal pass while the agent is late, and returns no SYN later; flood: %s",
+    "lets a refusal pass after a round of the candidates while the agent is late, and returns no SYN later; flood: %s",
     (flood) => {
       const [host] = hosts;
+      const syn = withOuterTtl(encapsulate(request(0, "S"), MUX, locator), RETURNABLE_TTL);
       kernel.hasEmptyBuckets = flood;
       kernel.isAgentLate = true;
       kernel.nowMs += 10_000;
-      expect(kernel.fromWire(dipId, encapsulate(request(0, "S"), MUX, locator))).not.toBeNull();
+      expect(kernel.fromWire(dipId, syn)).not.toBeNull();
+      kernel.resultFromBackend(dipId, reply(0, "RA"));
+      expect(kernel.fromWire(dipId, syn)).not.toBeNull();
       expect(kernel.fromBackend(dipId, reply(0, "RA"))).not.toBeNull();
       kernel.isAgentLate = false;
       for (let ticks = 0; ticks < 30; ticks++)
-        expect(reportsIn(host.elapse(20))).not.toContainEqual(expect.any(Object));
+        expect(reportsIn(host.elapse(20))).not.toContainEqual(expect.objectContaining({ syn: expect.any(Uint8Array) }));
       expect(host.agent.openConnections()).toBe(0);
     },
   );

@@ -58,14 +58,13 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
     inFamily(tcp(`${CLIENT}:${port}`, `${VIP}:80`, "S", { sequence: 100, ...more }));
   const deliver = (packet: Uint8Array, ttl = RETURNABLE_TTL - 3, tag = TO_OWNER): void =>
     expect(kernel.fromWire(dipId, tunnelled(packet, MUX, locator, ttl, tag))).not.toBeNull();
-  /** Returns what the programs make of the backend's refusal. */
-  const refuse = (port: number, acknowledgement = 101): Uint8Array => {
+  const refusal = (port: number, acknowledgement = 101): Uint8Array => {
     const from = `${kind === "server" ? locator : DIP}:8080`;
-    return kernel.resultFromBackend(
-      dipId,
-      inFamily(tcp(from, `${CLIENT}:${port}`, "RA", { acknowledgement, sequence: 0 })),
-    );
+    return inFamily(tcp(from, `${CLIENT}:${port}`, "RA", { acknowledgement, sequence: 0 }));
   };
+  /** Returns what the programs make of the backend's refusal. */
+  const refuse = (port: number, acknowledgement?: number): Uint8Array =>
+    kernel.resultFromBackend(dipId, refusal(port, acknowledgement));
   const isReturned = (packet: Uint8Array): boolean => packet[0]! >> 4 === 4 && packet[TTL_AT] === RETURNED_TTL;
 
   it("returns a SYN as it came, with any options and with its backend tag", () => {
@@ -130,6 +129,20 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
     deliver(syn(2_001, { payload: new Uint8Array(9) }));
     deliver(syn(2_002));
     expect([refuse(2_000), refuse(2_001, 110), refuse(2_001), refuse(2_002, 102)].filter(isReturned)).toEqual([]);
+  });
+
+  it.each([
+    ["that its MUX has not marked", [64, 64]],
+    ["that its MUX sends back because it avoids the other members", [RETURNABLE_TTL, 64]],
+  ])("refuses no SYN %s while the agent is late, and returns a marked copy", (_, [first, second]) => {
+    kernel.isAgentLate = true;
+    kernel.nowMs += 10_000;
+    deliver(syn(2_000), first);
+    refuse(2_000);
+    deliver(syn(2_000), second);
+    expect(kernel.actionFromBackend(dipId, refusal(2_000))).toBe("drop");
+    deliver(syn(2_000));
+    expect(isReturned(refuse(2_000))).toBe(true);
   });
 
   it.runIf(kind === "ipv4")("goes on while the agent is late and its log is full, at a limited rate", () => {

@@ -141,6 +141,15 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     killers: ["test/linux/endpoint-kinds.test.ts"],
   },
   {
+    name: "late-agent-lets-any-refusal-pass",
+    file: "agent/kernel/bpf/connections.h",
+    program: "host",
+    find: "!(is_late && pending->kept_at == NOT_KEPT)",
+    replace: "!is_late",
+    breaks: "a late agent does not get a client refused whom another backend would serve",
+    killers: ["test/linux/returned-syns.test.ts"],
+  },
+  {
     name: "kernel-passes-refusal-to-client",
     file: "agent/kernel/bpf/connections.h",
     program: "host",

@@ -3,7 +3,11 @@
  * only `npm test -- --kernel` runs them.
  */
 import { afterEach, describe, expect, it } from "vitest";
+import { buildTcpPacket } from "../../lib/packet/build.js";
+import { parseIpv4 } from "../../lib/core/address.js";
+import { TCP_ACK, TCP_SYN } from "../../lib/packet/tcp.js";
 import { IdentityServer } from "../../sandbox/endpoints/identity-server.js";
+import { readPacket, type Tuple } from "../../sandbox/endpoints/packets.js";
 import type { FlowGenerator } from "../../sandbox/flow-generator.js";
 import { BACKEND_PORT, SERVER_PORT } from "../../sandbox/site.js";
 import { Call } from "./call.js";
@@ -38,11 +42,14 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
   let stop: () => Promise<void>;
   afterEach(() => stop());
 
-  /** A site whose pool would drop new connections and reset open ones, if its members counted as down. */
-  async function start(balance = "hash"): Promise<void> {
+  /** A pool that would drop new connections and reset open ones, if its members counted as down. */
+  const pool = (balance: string, members: readonly string[]) =>
+    poolObject("web", members, { balance, probe: PORT_CHECK, allDown: "drop", tcpOnDown: "reset" });
+
+  async function start(balance = "hash", members = DIPS): Promise<void> {
     site = await WholeSite.start(
       { name: `late agents ${name}`, hosts: DIPS.map((dip) => [dip]), muxes: 2, managers: 1 },
-      poolObject("web", DIPS, { balance, probe: PORT_CHECK, allDown: "drop", tcpOnDown: "reset" }),
+      pool(balance, members),
       vipObject("web", VIP, { rules: [ruleObject(`tcp/80 -> web:${BACKEND_PORT}`)], outbound: { pools: ["web"] } }),
     );
     stop = () => site.stop();
@@ -152,6 +159,50 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
     await site.advance(100);
     expect(calls.filter((call) => call.end !== "reset")).toEqual([]);
     for (const host of HOSTS) await end(site, host);
+  });
+
+  it("refuse no client that uses a port again after its pool has changed", async () => {
+    await start("hash", DIPS.slice(2));
+    const segments: { readonly tuple: Tuple; readonly flags: number }[] = [];
+    site.tap((packet) => {
+      const read = readPacket(packet);
+      if (read.kind === "tcp") segments.push({ tuple: read.tuple, flags: read.segment.flags });
+    });
+    callAll();
+    await site.advance(1_000);
+    const syns = segments.filter(({ tuple, flags }) => flags === TCP_SYN && tuple.destination === VIP);
+    await site.apply(pool("hash", DIPS.slice(0, 2)));
+    await site.advance(3_000);
+    for (const host of HOSTS) begin(site, host);
+    await site.advance(2_000);
+    site.backend(1).unlisten(BACKEND_PORT);
+    segments.length = 0;
+    // These SYNs may move a flow, so the process of a MUX forwards them, and a host's kernel cannot return them.
+    for (const { tuple } of syns) {
+      const ends = { ...tuple, source: parseIpv4(tuple.source)!, destination: parseIpv4(tuple.destination)! };
+      await site.inject(buildTcpPacket({ ...ends, flags: TCP_SYN, sequence: 7 }));
+    }
+    await site.advance(100);
+    const answers = segments.flatMap(({ tuple, flags }) => (tuple.source === VIP && flags & TCP_ACK ? flags : []));
+    for (const host of HOSTS) await end(site, host);
+    expect(new Set(answers)).toEqual(new Set([TCP_SYN | TCP_ACK]));
+    expect(answers.length, "the other SYNs have met the closed port").toBeLessThan(syns.length);
+  });
+
+  it("refuse no client during a restart of the pool's only backend", async () => {
+    await start("hash", DIPS.slice(0, 1));
+    begin(site, 1);
+    await site.advance(2_000);
+    site.backend(1).unlisten(BACKEND_PORT);
+    const calls = callAll();
+    await site.advance(2_000);
+    site.backend(1).listen(BACKEND_PORT, new IdentityServer());
+    await site.advance(2_000);
+    const ends = calls.map((call) => call.end);
+    await end(site, 1);
+    await site.advance(8_000);
+    expect(ends).toEqual(calls.map(() => "closed"));
+    expect(listedAsOpen()).toEqual([]);
   });
 
   async function startDatabases(): Promise<void> {

@@ -5,8 +5,8 @@
 //
 //   SYN with `RETURNABLE_TTL` -> kept -> backend -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
 //
-// The kernel returns only the first copy of a SYN, so that it cannot circle among members with closed ports. The agent
-// handles the reset for a further copy, or for a SYN with data (`agent/dataplane/dispatch/redispatch.ts`).
+// Only the first such copy of a SYN is returned, so that it cannot circle. The agent handles all other resets. While it
+// is late, they are dropped, except for a further copy (NOT_KEPT): the other candidates have refused that SYN, too.
 #pragma once
 #include "pending-flows.h"
 
@@ -17,13 +17,14 @@ struct returned {
 };
 _Static_assert(sizeof(struct returned) <= sizeof(struct room_bytes), "FOR_RETURN");
 
-#define NOT_KEPT KEPT_SYNS
+enum { NOT_KEPT = KEPT_SYNS, NOT_RETURNABLE };
 
-// Saves the headers of a SYN that came with RETURNABLE_TTL. Returns their index in `served.syns`, or `NOT_KEPT`.
-static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *meta) {
+// Saves the headers of a SYN's first copy with RETURNABLE_TTL. Returns their index in `served.syns`, or why not.
+static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *meta, bool is_repeated) {
   struct headers *headers = room_for(FOR_HEADERS);
   struct served *served = only_value(&served_ports);
-  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || meta->data_bytes) return NOT_KEPT;
+  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || meta->data_bytes) return NOT_RETURNABLE;
+  if (is_repeated) return NOT_KEPT;
   __u32 index = __sync_fetch_and_add(&served->syn_count, 1) & (KEPT_SYNS - 1);
   struct kept_syn *syn = &served->syns[index];
   *syn = (struct kept_syn){};
