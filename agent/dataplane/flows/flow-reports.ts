@@ -81,8 +81,6 @@ export class FlowReports {
 
   #add(dipId: number, flow: ReportedFlow): void {
     if (!this.hasRoomFor(dipId)) this.messages++;
-    const flows = this.#byDip.get(dipId) ?? [];
-    flows.push(flow);
-    this.#byDip.set(dipId, flows);
+    this.#byDip.getOrInsert(dipId, []).push(flow);
   }
 }

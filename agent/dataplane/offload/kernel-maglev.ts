@@ -28,9 +28,7 @@ export class KernelMaglev {
     const tables = this.#tables;
     if (!tables.locators.isShared(slot)) return "alone";
     const key = `${tables.locator(slot)} ${item.vipId} ${item.protocol} ${item.port}`;
-    const params = this.#cache.get(key) ?? this.#params(item, slot);
-    this.#cache.set(key, params);
-    return params;
+    return this.#cache.getOrInsertComputed(key, () => this.#params(item, slot));
   }
 
   #params({ vip: text, protocol, port }: HostEndpointItem, slot: number): Params {
@@ -47,8 +45,7 @@ export class KernelMaglev {
     if (table === null || hasher === null) return "unknown";
     const poolId = owners.poolId(rule);
     const key = `${tables.locator(slot)} ${poolId}`;
-    const numbers = this.#owners.get(key) ?? this.#numbers(table, poolId, slot);
-    this.#owners.set(key, numbers);
+    const numbers = this.#owners.getOrInsertComputed(key, () => this.#numbers(table, poolId, slot));
     const readsTags = owners.usesTags(rule);
     return { hashKey: hasher.key, distribution: owners.distribution(rule), owners: numbers, readsTags };
   }

@@ -31,9 +31,7 @@ export class DestinationFilter {
 
   /** Returns the filter as a kernel ACL for one address family. An entry's rank is the result of `match` plus 1. */
   acl(isIpv6: boolean): Acl {
-    const acl = this.#acls.get(isIpv6) ?? this.#compile(isIpv6);
-    this.#acls.set(isIpv6, acl);
-    return acl;
+    return this.#acls.getOrInsertComputed(isIpv6, () => this.#compile(isIpv6));
   }
 
   #compile(isIpv6: boolean): Acl {

@@ -169,9 +169,7 @@ export class MemberGates {
     const active = this.#gateOfActive(poolId, dipId)?.active;
     if (active === undefined || active.waiting) return -Infinity;
     if (!active.fenced || this.#leases.has(poolId)) return this.openUntilMs(poolId, dipId) + HOLD_MS;
-    const awaited = this.#awaited.get(poolId) ?? { epoch: active.epoch, sinceMs: nowMs };
-    this.#awaited.set(poolId, awaited);
-    return awaited.sinceMs + HOLD_MS;
+    return this.#awaited.getOrInsert(poolId, { epoch: active.epoch, sinceMs: nowMs }).sinceMs + HOLD_MS;
   }
 
   /** Returns the member's gate if it is open, or lacks only a lease. */

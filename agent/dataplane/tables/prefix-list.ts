@@ -82,10 +82,7 @@ export class PrefixList {
 
   /** Returns an ACL that allows exactly those addresses of the family that are not in the tenant's prefixes. */
   aclOfOthers(tenant: string, isIpv6: boolean): Acl {
-    const name = `${isIpv6} ${tenant}`;
-    const acl = this.#acls.get(name) ?? this.#compile(tenant, isIpv6);
-    this.#acls.set(name, acl);
-    return acl;
+    return this.#acls.getOrInsertComputed(`${isIpv6} ${tenant}`, () => this.#compile(tenant, isIpv6));
   }
 
   /** Returns the prefixes of a family that the list contains for the tenant. */

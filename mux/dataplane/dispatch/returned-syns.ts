@@ -115,8 +115,7 @@ export class ReturnedSyns {
   }
 
   #mayResend(pool: Pool, now: number): boolean {
-    const limit = this.#limits.get(pool) ?? new TokenBucket(RESENT_PER_SECOND, RESENT_PER_SECOND);
-    this.#limits.set(pool, limit);
+    const limit = this.#limits.getOrInsertComputed(pool, () => new TokenBucket(RESENT_PER_SECOND, RESENT_PER_SECOND));
     return limit.take(now); // (R2)
   }
 
