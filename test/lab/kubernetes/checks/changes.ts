@@ -1,6 +1,6 @@
 /** Traffic during rollouts, failures and upgrades. */
 import { until } from "../../../kit/until.js";
-import { callsIn, countOf, membersIn } from "../../checks/calls.js";
+import { callsIn, countOf, membersIn, whenFailed } from "../../checks/calls.js";
 import { expect, type Check } from "../../checks/check.js";
 import { labProgram, on, Program, shell } from "../../site/commands.js";
 import { SITE } from "../../site/plan.js";
@@ -132,9 +132,10 @@ const abruptRollouts: Check = {
     const broken = made.length - countOf(made, "answered") - refused - unopened;
     const { size } = membersIn(made);
     [figures.rolloutRefusals, figures.rolloutBroken, figures.rolloutConnections] = [refused, broken, made.length];
+    expect(refused + unopened === 0, `${unopened} did not open; ${whenFailed(made, ["refused", "timeout"])}`);
     return expect(
-      refused === 0 && unopened === 0 && made.length > 1_000 && size > ABRUPT_UPDATES,
-      `${made.length} connections to ${size} pods: ${refused} refused, ${unopened} did not open, ${broken} broke`,
+      made.length > 1_000 && size > ABRUPT_UPDATES,
+      `${made.length} connections to ${size} pods: all opened, and ${broken} broke`,
     );
   },
 };

@@ -2,7 +2,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { until } from "../../../kit/until.js";
-import { callsIn, countOf } from "../../checks/calls.js";
+import { callsIn, countOf, whenFailed } from "../../checks/calls.js";
 import { expect, type Check } from "../../checks/check.js";
 import { labProgram, on, Program, shell } from "../../site/commands.js";
 import { inFolder } from "../../site/plan.js";
@@ -94,6 +94,7 @@ export const ROTATION_CHECK: Check = {
     await calls(await viaPods.expose("later", "web"), 20);
     const made = callsIn(await load.stop());
     const failed = (figures.rotationFailedRequests = made.length - countOf(made, "answered"));
-    return expect(failed === 0 && made.length > 1_000, `${failed} of ${made.length} failed; it took ${seconds} s`);
+    expect(failed === 0, `${failed} of ${made.length} failed: ${whenFailed(made)}`);
+    return expect(made.length > 1_000, `all ${made.length} were answered; it took ${seconds} s`);
   },
 };
