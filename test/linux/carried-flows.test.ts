@@ -1,11 +1,12 @@
 /** Carried flows through crashes, full maps and time. */
 import { afterEach, describe, expect, it } from "vitest";
-import { VIP } from "../agent/dataplane/agent-kit.js";
-import { tcp } from "../packet/packet-kit.js";
+import { MUX, VIP } from "../agent/dataplane/agent-kit.js";
+import { encapsulate, tcp } from "../packet/packet-kit.js";
 import { ALL_FLOWS, CARRIED_BACKENDS, Carrier, CARRIER, closeCarriers, poolOf } from "./carrier-bench.js";
 import { icmpError } from "./icmp-error.js";
 import { sourcePortOf } from "./kernel-host.js";
 import { isRoot, needsRoot } from "./namespace.js";
+import { RETURNABLE_TTL, withOuterTtl } from "./outer-ttl.js";
 
 const SERVICE = `${CARRIED_BACKENDS[0]}:8080`;
 const DAY_MS = 86_400_000;
@@ -77,6 +78,17 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     for (let ticks = 0; ticks < 8; ticks++) next.elapse(250);
     next.fromClient(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 77_000_000 }));
     expect(next.toClient(tcp(SERVICE, source, "R", { sequence: 77_000_000 }))).toBeNull();
+  });
+
+  it.each([
+    ["keeps its source after a refusal", "RA", { sequence: 0, acknowledgement: 1 }, true],
+    ["gets another source after an answer from TIME-WAIT", "A", { sequence: 9, acknowledgement: 9_000 }, false],
+  ])("a SYN that comes again %s", (_, flags, numbers, isSame) => {
+    const carrier = new Carrier({ services: poolOf([1], CARRIER) });
+    const syn = withOuterTtl(encapsulate(tcp(CLIENT, `${VIP}:80`, "S"), MUX, CARRIER), RETURNABLE_TTL);
+    const first = sourceOf(carrier.fromMux(syn)!);
+    carrier.fromBackend(tcp(SERVICE, first, flags, numbers));
+    expect(sourceOf(carrier.fromMux(syn)!) === first).toBe(isSame);
   });
 
   const repeatUnanswered = (carrier: Carrier): void => {

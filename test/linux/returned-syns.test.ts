@@ -132,13 +132,15 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`the host of 
   });
 
   it.each([
-    ["that its MUX has not marked", [64, 64]],
-    ["that its MUX sends back because it avoids the other members", [RETURNABLE_TTL, 64]],
-  ])("refuses no SYN %s while the agent is late, and returns a marked copy", (_, [first, second]) => {
+    ["that its MUX has not marked", [64, 64], 0],
+    ["that its MUX sends back because it avoids the other members", [RETURNABLE_TTL, 64], 0],
+    ["that its client repeats because the return was lost", [RETURNABLE_TTL, RETURNABLE_TTL], 1_000],
+  ])("refuses no SYN %s while the agent is late, and returns a marked copy", (_, [first, second], gapMs) => {
     kernel.isAgentLate = true;
     kernel.nowMs += 10_000;
     deliver(syn(2_000), first);
     refuse(2_000);
+    kernel.nowMs += gapMs;
     deliver(syn(2_000), second);
     expect(kernel.actionFromBackend(dipId, refusal(2_000))).toBe("drop");
     deliver(syn(2_000));

@@ -242,6 +242,28 @@ test.runIf(usesKernel())(
   },
 );
 
+test.runIf(usesKernel())("no SYN circles among stalled agents if all backends refuse it", async () => {
+  await begin({ probe: null });
+  for (const n of [1, 2]) site.world.pause(`host-${n}`);
+  await site.advance(1_200);
+  for (const backend of BACKENDS) site.agentless(backend).unlisten(BACKEND_PORT);
+  let syns = 0;
+  site.tap((packet) => {
+    const read = readPacket(packet);
+    if (read.kind === "tcp" && BACKENDS.includes(read.tuple.destination)) syns++;
+  });
+  const calls = site.clients.map((client) => new Call(site, client, destination(VIP, DATA_PORT)));
+  await site.advance(100);
+  const [ends, tries] = [distinct(calls.map(({ end }) => end)), syns / calls.length];
+  for (const n of [1, 2]) site.world.resume(`host-${n}`);
+  expect(tries, "each of the four candidates, and the first one again").toBe(5);
+  expect(ends).toEqual(["reset"]);
+  await site.advance(1_000);
+  for (const backend of BACKENDS) site.agentless(backend).listen(BACKEND_PORT, new IdentityServer());
+  await site.advance(2_000);
+  expect(backendsOf(await call(100))).toEqual(BACKENDS);
+});
+
 test("connections go on through a capture, which takes them from the kernel", async () => {
   await begin();
   const broken = await lasting();

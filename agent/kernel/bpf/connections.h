@@ -226,8 +226,7 @@ static __always_inline bool begin_flow(struct __sk_buff *skb, struct packet_meta
   bool has_seat = pending && pending->seat == HAS_SEAT;
   bool lacks_seat = endpoint->seats && !has_seat && (is_flood || !take_seat(endpoint));
   begun->seat = lacks_seat ? LACKS_SEAT : endpoint->seats ? HAS_SEAT : NEEDS_NO_SEAT;
-  bool is_repeated = pending && pending->tcp_state.next[0] == end_of(meta) && pending->kept_at != NOT_RETURNABLE;
-  begun->kept_at = endpoint->redispatches ? keep_syn(skb, meta, is_repeated) : NOT_KEPT;
+  begun->kept_at = endpoint->redispatches ? keep_syn(skb, meta, pending) : NOT_KEPT;
   begun->tcp_state = tcp_state_from(meta, false, endpoint->mss);
   bool is_copy = pending && pending->tcp_state.progress != ESTABLISHED;
   if (is_copy || begun->stage != HALF_OPEN || lacks_seat) begun->tcp_state.progress = IRREGULAR;
@@ -340,12 +339,15 @@ static __always_inline enum verdict classify_answer(struct __sk_buff *skb, struc
   struct endpoint_stats *stats = pending->stage == UNLOGGED && !begins_log(pending, false) ? stats_of(endpoint) : 0;
   if (stats) follow_unlogged(meta, pending, true);
   if (is_closing(meta->tcp_flags)) track_closed(pending, endpoint, closed_by(meta, BACKEND_CLOSED));
-  if (is_of_time_wait(meta, pending)) track_closed(pending, endpoint, BOTH_CLOSED);
+  if (is_of_time_wait(meta, pending)) {
+    track_closed(pending, endpoint, BOTH_CLOSED);
+    pending->kept_at = NOT_KEPT; // so that the next copy of the SYN gets another source
+  }
   bool is_refused = meta->tcp_flags & TCP_RST && !meta->sequence && endpoint->redispatches;
   bool is_returned = is_refused && take_syn(meta, pending, endpoint);
   // The agent returns the other SYNs. If it is late or lacks the SYN, the client repeats it (see host-returns.h).
   bool is_late = is_refused && is_agent_late(state, seen_now());
-  if (is_refused && !is_returned && !(is_late && pending->kept_at == NOT_KEPT)) {
+  if (is_refused && !is_returned && !(is_late && pending->kept_at == AFTER_ROUND)) {
     if (stats) __sync_fetch_and_add(&stats->limited, 1);
     return stats || is_late ? WITHHELD : FOR_AGENT;
   }

@@ -5,8 +5,8 @@
 //
 //   SYN with `RETURNABLE_TTL` -> kept -> backend -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
 //
-// Only the first such copy of a SYN is returned, so that it cannot circle. The agent handles all other resets. While it
-// is late, they are dropped, except for a further copy (NOT_KEPT): the other candidates have refused that SYN, too.
+// No two copies of a SYN in a row are returned, so that it cannot circle. The agent handles all other resets. While it
+// is late, they are dropped, unless the SYN is back from a round of the MUX's candidates, which have all refused it.
 #pragma once
 #include "pending-flows.h"
 
@@ -17,14 +17,15 @@ struct returned {
 };
 _Static_assert(sizeof(struct returned) <= sizeof(struct room_bytes), "FOR_RETURN");
 
-enum { NOT_KEPT = KEPT_SYNS, NOT_RETURNABLE };
+#define ROUND_SEEN 900 // time limit of such a round, in units of 2^20 ns; a client repeats its SYN after a second
 
-// Saves the headers of a SYN's first copy with RETURNABLE_TTL. Returns their index in `served.syns`, or why not.
-static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *meta, bool is_repeated) {
+// Saves the headers of a SYN with RETURNABLE_TTL, and returns its `kept_at`. `earlier`: the flow of its ports, or 0.
+static __noinline int keep_syn(struct __sk_buff *skb, const struct packet_meta *meta,
+                               const struct pending_flow *earlier) {
   struct headers *headers = room_for(FOR_HEADERS);
   struct served *served = only_value(&served_ports);
-  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || meta->data_bytes) return NOT_RETURNABLE;
-  if (is_repeated) return NOT_KEPT;
+  if (!headers || !served || !had_ttl(headers->outer.ttl, RETURNABLE_TTL) || meta->data_bytes) return NOT_KEPT;
+  if (repeats_kept_syn(meta, earlier)) return seen_now() - earlier->begun < ROUND_SEEN ? AFTER_ROUND : NOT_KEPT;
   __u32 index = __sync_fetch_and_add(&served->syn_count, 1) & (KEPT_SYNS - 1);
   struct kept_syn *syn = &served->syns[index];
   *syn = (struct kept_syn){};

@@ -130,7 +130,9 @@ static __always_inline __u32 hinted_source(const struct packet_meta *meta, struc
   __u32 source = hint->index;
   use_source(scratch, served, source);
   struct pending_flow *pending = bpf_map_lookup_elem(&pending_flows, &scratch->key);
-  if (pending && pending->closed == BOTH_CLOSED && starts_tcp_flow(meta->tcp_flags)) return 0; // (S3)
+  // A SYN that was refused keeps its source, or `keep_syn` would not know it again, and it would circle.
+  bool was_refused = repeats_kept_syn(meta, pending) && !pending->is_answered && !find_flow(&scratch->key);
+  if (pending && pending->closed == BOTH_CLOSED && starts_tcp_flow(meta->tcp_flags) && !was_refused) return 0; // (S3)
   return pending && is_of_client(pending, meta) && is_same(&pending->endpoint.at, &meta->key.source) ? source : 0;
 }
 

@@ -24,6 +24,7 @@ enum stage {
 enum closed { CLIENT_CLOSED = 1, BACKEND_CLOSED = 2, BOTH_CLOSED = 3 };
 // Whether a connection counts for `maxConnections` (`struct seats`). LACKS_SEAT: the agent gets the client's packets.
 enum seat { NEEDS_NO_SEAT, HAS_SEAT, LACKS_SEAT };
+enum { NOT_KEPT = KEPT_SYNS, AFTER_ROUND }; // values of `kept_at` that are no index
 
 // `endpoint.port`: the flow's actual VIP port, even in a range. `client_port`: the backend may see another one.
 // `closed`: a reset counts for both sides. `is_answered`: the backend has sent its SYN-ACK, or for WITH_AGENT any
@@ -82,6 +83,11 @@ static __always_inline bool is_of_client(const struct pending_flow *pending, con
   return pending->stage >= UNLOGGED && pending->client_port == meta->key.source_port &&
          pending->endpoint.port == meta->key.destination_port &&
          is_same(&pending->endpoint.vip, &meta->key.destination);
+}
+
+// True for a further copy of a SYN that the kernel has kept, and may have returned. `pending` may be 0.
+static __always_inline bool repeats_kept_syn(const struct packet_meta *meta, const struct pending_flow *pending) {
+  return pending && pending->tcp_state.next[0] == end_of(meta) && pending->kept_at != NOT_KEPT;
 }
 
 // True for the key of packets from a backend without an agent.
