@@ -76,7 +76,7 @@ export class CarriedFlows implements KernelSources {
   }
 
   #hintKey(flow: OffloadedFlow): DataView {
-    return this.#keys.fromWire(flow, flow.dip, 0);
+    return this.#keys.fromWire(flow, flow.dip, flow.dipPort << 16);
   }
 
   #hintOf(flow: OffloadedFlow): number {

@@ -242,8 +242,13 @@ test.runIf(usesKernel())(
   },
 );
 
-test.runIf(usesKernel())("no SYN circles among stalled agents if all backends refuse it", async () => {
-  await begin({ probe: null });
+const TWO_PORTS = [BACKEND_PORT, BACKEND_PORT + 1_000].map((port) => ({ dip: BACKENDS[0], port, agentless: true }));
+
+test.runIf(usesKernel()).for([
+  ["all backends", {}, BACKENDS],
+  ["two ports of one backend", { members: TWO_PORTS }, BACKENDS.slice(0, 1)],
+] as const)("no SYN circles among stalled agents if %s refuse it", async ([, members, backends]) => {
+  await begin({ probe: null, ...members });
   for (const n of [1, 2]) site.world.pause(`host-${n}`);
   await site.advance(1_200);
   for (const backend of BACKENDS) site.agentless(backend).unlisten(BACKEND_PORT);
@@ -261,7 +266,7 @@ test.runIf(usesKernel())("no SYN circles among stalled agents if all backends re
   await site.advance(1_000);
   for (const backend of BACKENDS) site.agentless(backend).listen(BACKEND_PORT, new IdentityServer());
   await site.advance(2_000);
-  expect(backendsOf(await call(100))).toEqual(BACKENDS);
+  expect(backendsOf(await call(100))).toEqual(backends);
 });
 
 test("connections go on through a capture, which takes them from the kernel", async () => {

@@ -12,8 +12,8 @@
  *  (R1) Only one backend's answer reaches the client. The entry of a returned SYN stays, and a late answer is withheld.
  *       The kernel stops translating one tick before the SYN is returned, so all it has passed is in the log by then.
  *  (R2) Only a SYN that has passed the security groups, and that its backend has not denied, is returned.
- *  (R3) A refusal reaches the client only if all members are closed, or while this process is late, all candidates
- *       that the MUX does not avoid. A last try has no time limit.
+ *  (R3) A refusal reaches the client only if all members are closed. While this process is late, it is enough that
+ *       the candidates are closed which the MUX's kernel can try. A last try has no time limit.
  *  (R4) Replies from a floating VIP may bypass this host. Timeouts apply only after the host has seen a reply.
  */
 import type { DipId } from "../../../lib/core/brands.js";

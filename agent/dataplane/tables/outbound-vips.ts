@@ -69,9 +69,8 @@ export class OutboundVips {
 
   put(item: HostOutboundItem): void {
     const key = groupKey(item);
-    const shared = this.#filters.get(key) ?? { filter: new DestinationFilter(item), users: 0 };
+    const shared = this.#filters.getOrInsertComputed(key, () => ({ filter: new DestinationFilter(item), users: 0 }));
     shared.users++;
-    this.#filters.set(key, shared);
     const added = { ...optionsOf(item), vip: this.#addresses.take(item.vip), groupKey: key, filter: shared.filter };
     const vips = [...this.of(item.dipId), added].sort((a, b) => a.vipId - b.vipId);
     this.#set(item.dipId, vips);

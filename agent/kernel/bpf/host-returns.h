@@ -5,8 +5,8 @@
 //
 //   SYN with `RETURNABLE_TTL` -> kept -> backend -> reset -> turned into the SYN -> tunnel with `RETURNED_TTL` -> MUX
 //
-// No two copies of a SYN in a row are returned, so that it cannot circle. The agent handles all other resets. While it
-// is late, they are dropped, unless the SYN is back from a round of the MUX's candidates, which have all refused it.
+// A SYN is never returned twice in a row, so that it cannot circle. The agent handles the other resets. If it lacks the
+// SYN or is late, they are dropped. While it is late, a reset passes if the SYN is back from a round of its candidates.
 #pragma once
 #include "pending-flows.h"
 

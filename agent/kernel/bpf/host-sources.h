@@ -45,10 +45,12 @@ _Static_assert(sizeof(struct source_scratch) <= sizeof(struct room_bytes), "FOR_
 static __always_inline bool is_carrier(const struct endpoint *endpoint) { return endpoint->source_count; }
 
 // Returns the key of a *hint*: an entry of `pending_flows` whose `index` is the source for this client's packets.
+// The high half of `protocol` is the backend's port, because one address may be several members of a pool.
 static __always_inline struct flow_key hint_key_of(const struct packet_meta *meta, const struct endpoint *endpoint) {
   const struct flow_key *key = &meta->key;
+  __u32 protocol = (__u8)key->protocol | (__u32)bpf_ntohs(endpoint->in.port ?: key->destination_port) << 16;
   return (struct flow_key){key->source,      key->destination,      endpoint->in.address,
-                           key->source_port, key->destination_port, (__u8)key->protocol};
+                           key->source_port, key->destination_port, protocol};
 }
 
 // Sets the destination of `scratch->key` to the address and port of `source`.

@@ -3,7 +3,7 @@
 // A SYN that a member has refused comes back from its host's kernel (`agent/kernel/bpf/host-returns.h`). The tc program
 // sends it to the next candidate of its Maglev slot, and after the last one to the first. No process takes part.
 //
-// A host's kernel returns a SYN only once per member. If the member refuses it again, the host's agent tells this MUX's
+// A host's kernel returns no SYN twice in a row. If the member refuses it again, the host's agent tells this MUX's
 // process (`mux/dataplane/dispatch/returned-syns.ts`). Only that path makes a MUX avoid a member.
 //
 // (B1) A SYN is at one member at a time: only the host of the flow's current member can return it. For a flow without
