@@ -169,8 +169,8 @@ describe.skipIf(!isRoot).each(["ipv4", "ipv6", "server"] as const)(`redispatch a
       expect(kernel.fromWire(dipId, syn)).not.toBeNull();
       expect(kernel.fromBackend(dipId, reply(0, "RA"))).not.toBeNull();
       kernel.isAgentLate = false;
-      for (let ticks = 0; ticks < 30; ticks++)
-        expect(reportsIn(host.elapse(20))).not.toContainEqual(expect.objectContaining({ syn: expect.any(Uint8Array) }));
+      const reports = Array.from({ length: 30 }, () => reportsIn(host.elapse(20))).flat();
+      expect(reports.filter((report) => typeof report === "object" && report?.syn)).toEqual([]);
       expect(host.agent.openConnections()).toBe(0);
     },
   );
