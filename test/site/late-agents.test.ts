@@ -189,8 +189,9 @@ describe.runIf(usesKernel()).each([stalls, kills])("agents that $name", ({ name,
     expect(answers.length, "the other SYNs have met the closed port").toBeLessThan(syns.length);
   });
 
-  it("refuse no client during a restart of the pool's only backend", async () => {
+  it.each(["drop", "reject"])("refuse no client while the only backend restarts, with allDown %s", async (allDown) => {
     await start("hash", DIPS.slice(0, 1));
+    await site.apply(poolObject("web", DIPS.slice(0, 1), { probe: PORT_CHECK, allDown, tcpOnDown: "reset" }));
     begin(site, 1);
     await site.advance(2_000);
     site.backend(1).unlisten(BACKEND_PORT);
