@@ -174,11 +174,11 @@ export class FlowMaps implements KernelFlows {
     return this.#connections?.unlogged.take() ?? null;
   }
 
-  findUnlogged({ dipId, dip, dipPort }: BackendPort, client: AddressWords, clientPort: number): UnloggedFlow | null {
-    const from = this.backend(dipId)?.from;
-    if (from === undefined) return null;
-    const key = this.#key.fromBackend({ dip, dipPort, protocol: PROTOCOL_TCP }, client, clientPort, from);
-    return this.#connections?.unlogged.find(key) ?? null;
+  findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number, ack?: number): UnloggedFlow | null {
+    const from = this.backend(backend.dipId)?.from;
+    if (from === undefined && ack === undefined) return null;
+    const key = this.#key.fromBackend({ ...backend, protocol: PROTOCOL_TCP }, client, clientPort, from ?? CARRIER_LINK);
+    return this.#connections?.unlogged.find(key, ack) ?? null;
   }
 
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void {

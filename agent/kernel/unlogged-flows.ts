@@ -56,14 +56,15 @@ export class UnloggedFlows {
   }
 
   /** See `KernelFlows.findUnlogged`. A handshake counts even if closed, because any refusal closes it. */
-  find(key: DataView): UnloggedFlow | null {
+  find(key: DataView, ack?: number): UnloggedFlow | null {
     const value = this.#value;
     const stage = this.#pending.get(key, value) && value.getUint32(PENDING.stage, true);
-    if (stage !== UNLOGGED && stage !== HALF_OPEN) return null;
+    if (ack === undefined ? stage !== UNLOGGED && stage !== HALF_OPEN : stage !== LOGGED) return null;
     const isHalfOpen = value.getInt32(PENDING.number, true) === 0;
     if (stage === HALF_OPEN && !isHalfOpen) return null; // a logged SYN has inherited an older connection's state
     const isLive = isHalfOpen ? value.getUint8(PENDING.is_answered) !== 0 : value.getUint8(PENDING.closed) === 0;
-    return isLive ? flowOf(key, value, isHalfOpen) : null;
+    const flow = isLive ? flowOf(key, value, isHalfOpen) : null;
+    return ack === undefined || flow?.nextOfBackend === ack ? flow : null;
   }
 }
 

@@ -141,8 +141,11 @@ export interface KernelFlows {
    * The first call also returns the carried connections that a former process may not have offloaded.
    */
   takeUnlogged(): readonly UnloggedFlow[] | null;
-  /** Returns the connection or answered handshake of these ends if it is not logged and not carried; else null. */
-  findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number): UnloggedFlow | null;
+  /**
+   * Returns the connection or answered handshake of these ends if it is not logged and not carried; else null.
+   * With `ack`: the handshake that this number completes, also if it is carried, or logged since that ACK.
+   */
+  findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number, ack?: number): UnloggedFlow | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */
   takeStats(take: (endpoint: KernelEndpoint, stats: EndpointStats) => void): void;
   /** Replaces the leases. The kernel drops the packets of offloaded flows to a port whose lease has ended. */

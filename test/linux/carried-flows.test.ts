@@ -1,7 +1,8 @@
 /** Carried flows through crashes, full maps and time. */
 import { afterEach, describe, expect, it } from "vitest";
+import type { HostItem } from "../../lib/dataplane/host-items.js";
 import { MUX, VIP } from "../agent/dataplane/agent-kit.js";
-import { encapsulate, tcp } from "../packet/packet-kit.js";
+import { encapsulate, read, tcp } from "../packet/packet-kit.js";
 import { ALL_FLOWS, CARRIED_BACKENDS, Carrier, CARRIER, closeCarriers, poolOf } from "./carrier-bench.js";
 import { icmpError } from "./icmp-error.js";
 import { sourcePortOf } from "./kernel-host.js";
@@ -125,6 +126,25 @@ describe.skipIf(!isRoot)(`a carrier (${needsRoot})`, () => {
     const source = open(carrier, client);
     carrier.elapse(20_000);
     expect(carrier.toClient(dataTo(source))).toBe(`${VIP}:80 > ${client}`);
+  });
+
+  it.each(["full", "closed"])("completes a flood's handshake with a limited member that has been %s", (was) => {
+    const limited = (item: HostItem) => (item.kind === "owner" ? { ...item, maxConnections: 1 } : item);
+    const carrier = new Carrier({ services: poolOf([1], CARRIER).map(limited) });
+    const [other, syn] = ["198.51.100.8:40000", tcp(CLIENT, `${VIP}:80`, "S")];
+    if (was === "full") open(carrier, other);
+    const first = carrier.fromMux(withOuterTtl(encapsulate(syn, MUX, CARRIER), RETURNABLE_TTL))!;
+    const refusal = tcp(SERVICE, sourceOf(first), "RA", { sequence: 0, acknowledgement: 1 });
+    const returned = was === "full" ? first : carrier.fromBackend(refusal);
+    expect(returned?.subarray(16, 20).join(".")).toBe(MUX);
+    if (was === "full") carrier.fromClient(tcp(other, `${VIP}:80`, "R", { sequence: 1 }));
+    for (let ticks = 0; ticks < 10; ticks++) carrier.elapse(100);
+    const source = sourceOf(carrier.inFlood(syn));
+    expect(carrier.toClient(tcp(SERVICE, source, "SA", { acknowledgement: 1 }))).toBe(`${VIP}:80 > ${CLIENT}`);
+    carrier.elapse(20);
+    const ack = carrier.fromClient(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 1 }));
+    expect(read(ack).flow).toBe(`${source} > ${SERVICE}`);
+    expect(carrier.toClient(dataTo(source))).toBe(`${VIP}:80 > ${CLIENT}`);
   });
 
   it("passes on an ICMP error that quotes only 8 bytes of a segment", () => {

@@ -15,6 +15,7 @@ import { HostRouteMaps } from "../../agent/kernel/host-route-maps.js";
 import { LoggedPackets } from "../../agent/kernel/logged-packets.js";
 import { NewConnections } from "../../agent/kernel/new-connections.js";
 import { PacketLog } from "../../agent/kernel/packet-log.js";
+import { seenNow } from "../../agent/kernel/seen-clock.js";
 import type { DipId, IpAddress } from "../../lib/core/brands.js";
 import { DEFAULT_CARRIER_PORTS } from "../../lib/dataplane/carried-flows.js";
 import type { HostItem } from "../../lib/dataplane/host-items.js";
@@ -24,6 +25,7 @@ import { structOf } from "../../lib/dataplane/struct-layout.js";
 import { AgentBench, dipItem, endpointItem, MUX, muxItem, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read } from "../packet/packet-kit.js";
 import { SimulatedObject, virtualKernelClock } from "../site/kernel/simulated-object.js";
+import { emptyBuckets, endpointStats } from "./kernel-host.js";
 import { LOOPBACK, runTc } from "./run-program.js";
 
 export const CARRIER = "10.0.0.3" as IpAddress;
@@ -76,6 +78,7 @@ export class Carrier {
   readonly #host: SimulatedObject;
   readonly #local: SimulatedObject;
   readonly #log: LoggedPackets;
+  readonly #stats: Uint32Array;
   /** The file with the copy of its flows. */
   readonly #file = new Uint8Array(4_096);
 
@@ -94,6 +97,7 @@ export class Carrier {
     const kernel = new FlowMaps({ maps, tookOver: !!former }, new NewConnections(maps), clock, FIRST_RECORDS);
     const kernelSources = new CarriedFlows(maps, () => kernel.flush(), clock);
     this.#log = new LoggedPackets(new PacketLog(maps), () => null, clock);
+    this.#stats = endpointStats(maps);
     this.bench = new AgentBench([], { kernel, kernelSources });
     this.bench.agent.inheritFlows(former ? former.#file : new Uint8Array(), COPY_SEED);
     const sources = new Map(CARRIED_BACKENDS.map((backend) => [backend, [CARRIER]]));
@@ -121,6 +125,12 @@ export class Carrier {
   /** Returns the packet that the backend gets. */
   fromClient(packet: Uint8Array): Uint8Array {
     return this.fromMux(encapsulate(packet, MUX, CARRIER)) ?? expect.unreachable("dropped");
+  }
+
+  /** The same for a packet that the kernel takes for part of a flood, and so does not log. */
+  inFlood(packet: Uint8Array): Uint8Array {
+    emptyBuckets(this.#stats, seenNow(clock));
+    return this.fromClient(packet);
   }
 
   /** Returns the first packet that the carrier sends for this one, or null. Also below. */

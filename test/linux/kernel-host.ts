@@ -61,6 +61,15 @@ const BUCKETS = [
 /** Number of endpoints whose buckets `HostKernel.hasEmptyBuckets` controls. */
 const ENDPOINTS = 16;
 
+export const endpointStats = (maps: ReadonlyMap<string, number>): Uint32Array =>
+  new Uint32Array(mapMemory(ENDPOINTS * STATS.words * 4, maps.get("endpoint_stats")).bytes);
+
+/** Takes all tokens from the endpoints, as a flood does. */
+export function emptyBuckets(stats: Uint32Array, now: number): void {
+  for (let at = 0; at < stats.length; at += STATS.words)
+    for (const { word, rate, burst } of BUCKETS) stats[at + word] = now * rate + 2 * burst;
+}
+
 /** The queues for the wire in `enum tap_queue`. */
 const WIRE_QUEUES: Readonly<Record<number, string>> = {
   0: "messages",
@@ -98,7 +107,7 @@ export class HostKernel {
   );
   readonly #connections = new NewConnections(this.#maps);
   readonly packetLog = new PacketLog(this.#maps);
-  readonly #stats = new Uint32Array(mapMemory(ENDPOINTS * STATS.words * 4, this.#maps.get("endpoint_stats")).bytes);
+  readonly #stats = endpointStats(this.#maps);
   readonly #logState = sharedWords(this.#maps, "log_state");
   readonly #runs = new Map<string, ProgramRun>();
   readonly #log: LoggedPackets;
@@ -230,14 +239,8 @@ export class HostKernel {
     this.nowMs += this.packetMs;
     object.follow(this.#clock);
     if (!this.isAgentLate) this.#logState[inWords(HOST_BPF.structs.log_state).alive] = seenNow(this.#clock);
-    if (this.hasEmptyBuckets) this.#emptyBuckets();
+    if (this.hasEmptyBuckets) emptyBuckets(this.#stats, seenNow(this.#clock));
     return run;
-  }
-
-  #emptyBuckets(): void {
-    const now = seenNow(this.#clock);
-    for (let at = 0; at < this.#stats.length; at += STATS.words)
-      for (const { word, rate, burst } of BUCKETS) this.#stats[at + word] = now * rate + 2 * burst;
   }
 }
 

@@ -136,6 +136,23 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
     expect(elapse(3_000)).toContain(MUX);
   });
 
+  it.each([false, true])("completes a handshake within a limit; a copy of its SYN was returned: %s", (wasReturned) => {
+    const other = "198.51.100.8:40000";
+    host.change(upsert({ kind: "owner", poolId: 1, dipId: 1, locator: DIP, maxConnections: 1 } as HostItem));
+    elapse(20);
+    host.fromMux(tcp(other, `${VIP}:80`, "S"));
+    host.fromBackend(tcp(`${DIP}:8080`, other, "SA", { acknowledgement: 1 }));
+    if (wasReturned) expect(fromClient("S", CLIENT_ISN)).toEqual([MUX]);
+    host.fromMux(tcp(other, `${VIP}:80`, "R", { sequence: 1 }));
+    elapse(1_000);
+    sendSyn(false);
+    answerSyn();
+    elapse(20);
+    if (wasReturned) expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK), "chose another").toEqual([OTHER_HOST]);
+    expect(fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1)).toEqual(["backend"]);
+    expect(fromBackend("A", BACKEND_ISN + 1, CLIENT_ISN + 1)).toEqual(["client A"]);
+  });
+
   it("resets a download with much data in flight at the end of its drain", () => {
     sendSyn(true);
     answerSyn();

@@ -63,8 +63,8 @@ export class KernelRules {
   }
 
   /** See `KernelFlows.findUnlogged`. */
-  findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number): UnloggedFlow | null {
-    return this.#kernel?.findUnlogged(backend, client, clientPort) ?? null;
+  findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number, ack?: number): UnloggedFlow | null {
+    return this.#kernel?.findUnlogged(backend, client, clientPort, ack) ?? null;
   }
 
   tick(nowMs: number): void {

@@ -4,13 +4,15 @@
  *
  *     the backend refuses a segment   -> the client may have chosen another backend (C7 in `second-chance.ts`)
  *     the endpoint has been removed   -> the kernel no longer translates the flow
+ *     the entry's SYN was returned    -> the backend may have accepted another copy of it
  */
 import type { UnloggedFlow } from "../../../lib/dataplane/offloaded-flow.js";
 import { TokenBucket } from "../../../lib/dataplane/token-bucket.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../../lib/packet/parse.js";
-import { TCP_ACK, TCP_RST } from "../../../lib/packet/tcp.js";
+import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST } from "../../../lib/packet/tcp.js";
+import { isReturned } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { InheritedFlows } from "./inherited-flows.js";
@@ -60,6 +62,17 @@ export class UnloggedConnections {
     if (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner)) return;
     for (const endpoint of rules.removed.at(addresses.wordsOf(destination), inner.destinationPort))
       this.#takeOver(rules.findUnlogged(endpoint, addresses.wordsOf(source), inner.sourcePort), nowMs);
+  }
+
+  /** Replaces a returned `packet.entry` if the segment completes the handshake of an unlogged copy of its SYN. */
+  replaceReturned(packet: HostPacket, nowMs: number): void {
+    const { addresses, nat, rules } = this.#parts;
+    const { entry, batch, inner, dipId } = packet;
+    if (entry === NOT_FOUND || !isReturned(nat, entry) || !this.#stages.life.unknown.hasRefused(nowMs)) return;
+    const to = { dipId, dip: addresses.wordsOf(nat.dip(entry)), dipPort: nat.dipPort(entry) };
+    const ack = batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
+    const flow = rules.findUnlogged(to, addresses.wordsOf(nat.remoteInside(entry)), nat.remotePortInside(entry), ack);
+    if (flow !== null) packet.entry = this.#adopt(flow, nowMs);
   }
 
   /** Adopts the flow, and sends its next packets through the pipeline. */
