@@ -138,11 +138,7 @@ export class MemberRoles {
       monitor.show(gate, null);
       this.#members.delete(key);
     }
-    for (const [key, gate] of wanted) {
-      const known = this.#members.get(key);
-      if (known === undefined) this.#members.set(key, this.#newMember(gate));
-      else known.gate = gate;
-    }
+    for (const [key, gate] of wanted) this.#members.getOrInsertComputed(key, () => this.#newMember(gate)).gate = gate;
   }
 
   #newMember(gate: CommandGate): Member {

@@ -138,9 +138,7 @@ async function describeVip(
     const { dip, host, state } = ownership;
     const block = blockOf(ownership);
     const cells = [dip, host, protocolText(block.protocol), state];
-    const known = owners.get(cells.join(" "));
-    if (known === undefined) owners.set(cells.join(" "), { cells, ranges: block.count });
-    else known.ranges += block.count;
+    owners.getOrInsert(cells.join(" "), { cells, ranges: 0 }).ranges += block.count;
   }
   return [
     context.fields([

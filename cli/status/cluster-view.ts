@@ -319,13 +319,9 @@ function divergence(replicas: readonly ReplicaRow[]): readonly string[] {
   const seen = new Map<number, { readonly digest: string; readonly nodeId: number | null }>();
   return replicas.flatMap(({ nodeId, answer }) => {
     if (answer === null || answer.digest === "") return [];
-    const first = seen.get(answer.appliedIndex);
-    if (first === undefined) seen.set(answer.appliedIndex, { digest: answer.digest, nodeId });
-    else if (first.digest !== answer.digest) {
-      return [
-        `replicas ${first.nodeId ?? "?"} and ${nodeId ?? "?"} differ in their state at index ${answer.appliedIndex}`,
-      ];
-    }
-    return [];
+    const { appliedIndex, digest } = answer;
+    const first = seen.getOrInsert(appliedIndex, { digest, nodeId });
+    if (first.digest === digest) return [];
+    return [`replicas ${first.nodeId ?? "?"} and ${nodeId ?? "?"} differ in their state at index ${appliedIndex}`];
   });
 }

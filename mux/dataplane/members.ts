@@ -178,9 +178,7 @@ export class MemberTable {
   }
 
   #rememberDip(dipId: number, slot: number): void {
-    const others = this.#ofDip.get(dipId);
-    if (others === undefined) this.#ofDip.set(dipId, [slot]);
-    else others.push(slot);
+    this.#ofDip.getOrInsert(dipId, []).push(slot);
   }
 
   #leave(poolId: number, dipId: number): void {

@@ -26,11 +26,7 @@ export class WithoutPorts {
 
   /** Counts a connection of the DIP that ended because no port was free. */
   failed(dipId: DipId, nowMs: number): void {
-    const known = this.#failures.get(dipId);
-    if (known === undefined) {
-      this.#failures.set(dipId, { sinceMs: nowMs, lastMs: nowMs, connections: 1 });
-      return;
-    }
+    const known = this.#failures.getOrInsert(dipId, { sinceMs: nowMs, lastMs: nowMs, connections: 0 });
     known.lastMs = nowMs;
     known.connections++;
   }

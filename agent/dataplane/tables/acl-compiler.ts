@@ -36,8 +36,7 @@ export class AclCompiler {
   compile(named: readonly string[], service: Service): Acl | null {
     if (named.length === 0) return OPEN;
     const name = JSON.stringify([named, { ...service, port: this.#firstLike(named, service.port) }]);
-    if (!this.#compiled.has(name)) this.#compiled.set(name, this.#compile(named, service));
-    return this.#compiled.get(name) ?? null;
+    return this.#compiled.getOrInsertComputed(name, () => this.#compile(named, service));
   }
 
   /** Returns an ACL that also allows these prefixes. Null: the host has too many rules. */
@@ -45,8 +44,7 @@ export class AclCompiler {
     if (acl === OPEN) return OPEN;
     const wide = [...acl, ...prefixes.map((prefix) => ({ prefix, allows: true }))];
     const name = JSON.stringify(wide);
-    if (!this.#compiled.has(name)) this.#compiled.set(name, (this.#budget -= wide.length) < 0 ? null : wide);
-    return this.#compiled.get(name) ?? null;
+    return this.#compiled.getOrInsertComputed(name, () => ((this.#budget -= wide.length) < 0 ? null : wide));
   }
 
   /** Returns the ports at which a rule of these groups begins or ceases to match. */
