@@ -9,7 +9,7 @@ const HELD_MS = 10_000;
 interface Reading {
   readonly atMs: number;
   readonly count: number;
-  /** Increase per second since the reading before. Null: there was none. */
+  /** Increase per second since the reading before. Null: there was none, or the process has restarted since. */
   readonly rate: number | null;
   /** Local time in ms at which the reading was received. */
   readonly seenMs: number;

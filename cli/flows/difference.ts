@@ -10,7 +10,7 @@ export interface DifferenceRow {
   readonly isWorse: boolean;
 }
 
-/** A time counts as worse only if it is at least MS_MIN longer and FACTOR_MIN times as long. */
+/** A time is worse if only the bad flow lacks it, or if it is at least MS_MIN longer and FACTOR_MIN times as long. */
 const MS_MIN = 50;
 const FACTOR_MIN = 2;
 

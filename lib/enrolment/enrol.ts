@@ -128,7 +128,7 @@ export interface JoinOptions extends NewServer {
   readonly timeoutMs?: number | undefined;
 }
 
-/** Resolves when the site has recorded the server, and the folder has its identities. */
+/** Resolves when the site has recorded the server, and the folder has its identities. `dryRun` changes neither. */
 export async function joinSite(options: JoinOptions): Promise<ServerRecord> {
   const { folder, name, address, roles = [], ports = PORTS, dryRun = false, timeoutMs = TIMEOUT_MS } = options;
   const {

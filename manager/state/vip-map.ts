@@ -157,7 +157,7 @@ export class VipMap {
     return [...this.#pending].sort(([a], [b]) => byText(a, b)).map(([, object]) => object);
   }
 
-  /** Number of rules for which MUX tables need room: for each VIP the larger number of its two versions. */
+  /** Number of rows (`ruleRows`) that MUX tables need: for each VIP the larger number of its two versions. */
   get ruleCount(): number {
     return this.#rules;
   }

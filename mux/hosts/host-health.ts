@@ -62,7 +62,7 @@ export class HostHealthCollector {
   #hasHeardLaterTerm = false;
   /** Time in ms since which the network counts as healing (N3). */
   #healingSinceMs = -Infinity;
-  /** Number of later terms that hosts have reported since the set of silent hosts changed (N4). */
+  /** Number of ticks in which a host has reported a later term, since the set of silent hosts changed (N4). */
   #laterTerms = 0;
 
   constructor(options: HostHealthOptions) {

@@ -23,7 +23,7 @@ export function declaredInterfaces(
   uplink: Pick<Link, "name" | "index">,
   routers: readonly BgpRouterConfig[],
 ): DeclaredInterface[] {
-  // A bridge of containers or virtual machines has no clients, and its subnet must not draw a routed VIP to it.
+  // Omit the subnets of a bridge without a NIC: it has no clients, but the Managers would place their VIPs there.
   const withNic = new Set(view.links.filter(({ kind }) => !VIRTUAL_KINDS.has(kind)).map(({ master }) => master));
   const isInner = (index: number): boolean =>
     index !== uplink.index && view.linkAt(index)?.kind === "bridge" && !withNic.has(index);

@@ -71,7 +71,7 @@ export class FlowOffload {
   /** Called when a connection is closed because of the `LOST_ENDS` bits in its record. */
   onLostEnd: (entry: number) => void = () => undefined;
   readonly kernelStats: KernelStats;
-  /** Time in ms of the current batch or tick. For logged packets it is when they were sent, before `logReadMs`. */
+  /** Time in ms of the current batch or tick, or when logged packets were sent. `logReadMs`: when the log was read. */
   nowMs = 0;
   logReadMs = 0;
   /** Hooks of `KernelSnat`: whether a flow that is a SNAT session may be offloaded, and the notice that it is. */

@@ -45,7 +45,7 @@ interface Stock {
   most: number;
 }
 
-/** Ranges per unit of weight, as a fraction of integers, so that equal levels give equal quotients. */
+/** Fair share per unit of weight in a table of `capacity` ranges: `ranges / weight`, as integers to stay exact. */
 interface Level {
   readonly capacity: number;
   readonly ranges: number;

@@ -59,7 +59,7 @@ export function hostDipItems(
     const hasNat = isBackend && bothVersions(pool).some((spec) => hasBackend(spec, dip));
     const hasPorts = members.length > 0 || (drain !== null && (!isCarried || drain.leftPort !== null));
     if (!hasNat && !hasPorts) continue; // the member has another identity at this address
-    // Hosts must know a member that will serve again before MUXes choose it.
+    // A member with a weight ends its finished drain: its host must accept flows before MUXes send them again.
     const isOver = drain?.isOver === true && members.every(({ weight }) => weight === 0);
     const ports = new Set(members.map(({ port }) => port));
     if (drain !== null && drain.leftPort !== null) ports.add(drain.leftPort);
