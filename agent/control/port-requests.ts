@@ -4,10 +4,10 @@
  *
  *     data plane --demand--> reserve --> requests --> Managers --answers--> in force
  *
- * (A2) The first stream is the one to the leader, which decides on requests. If no stream leads there, it is the active
- *      one, whose replica forwards requests to the leader. A request without an answer for 300 ms is also sent on the
- *      second stream. When another stream becomes the first, all open requests are sent again with the same origins. No
- *      request is executed twice, and no answer is handled twice.
+ * (A2) Requests take the `first` of two streams. That is `preferred`, the one to the leader, or else `active`, whose
+ *      replica forwards them. A request without an answer for 300 ms is also sent on the other stream, `second`. When
+ *      another stream becomes the first, all open requests are sent again with the same origins. No request is executed
+ *      twice, and no answer is handled twice.
  * (A3) If the outcome of a request can no longer be known, the projection decides: the ranges that it shows are ours.
  * (A4) New requests beyond the first stream's window for their tenant wait here (request-windows.ts).
  */

@@ -3,7 +3,7 @@
  *
  *     IP header -> VIP? -> fair share? -> fragment?  -> the MUX that collects this packet's fragments -> DIP
  *                                      -> ICMP error? -> the flow that it quotes                      -> DIP
- *     exact rule       -> SYN: the Maglev table. Else: the flow table, then the Maglev table          -> DIP
+ *     exact rule       -> SYN: as its former copy, or by the pool. Else: flow table, then Maglev      -> DIP
  *     inbound NAT      -> its DIP
  *     SNAT range       -> its DIP
  *     all-port rule    -> as an exact rule
