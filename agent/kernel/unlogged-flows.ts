@@ -59,7 +59,8 @@ export class UnloggedFlows {
   find(key: DataView, ack?: number): UnloggedFlow | null {
     const value = this.#value;
     const stage = this.#pending.get(key, value) && value.getUint32(PENDING.stage, true);
-    if (ack === undefined ? stage !== UNLOGGED && stage !== HALF_OPEN : stage !== LOGGED) return null;
+    // With `maxConnections`, the kernel sets LOGGED when it passes the ACK of an unlogged handshake to the agent.
+    if (stage !== UNLOGGED && stage !== HALF_OPEN && (stage !== LOGGED || ack === undefined)) return null;
     const isHalfOpen = value.getInt32(PENDING.number, true) === 0;
     if (stage === HALF_OPEN && !isHalfOpen) return null; // a logged SYN has inherited an older connection's state
     const isLive = isHalfOpen ? value.getUint8(PENDING.is_answered) !== 0 : value.getUint8(PENDING.closed) === 0;

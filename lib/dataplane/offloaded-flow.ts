@@ -143,7 +143,7 @@ export interface KernelFlows {
   takeUnlogged(): readonly UnloggedFlow[] | null;
   /**
    * Returns the connection or answered handshake of these ends if it is not logged and not carried; else null.
-   * With `ack`: the handshake that this number completes, also if it is carried, or logged since that ACK.
+   * With `ack`: only a handshake whose SYN-ACK this number acknowledges. That one may be logged or carried.
    */
   findUnlogged(backend: BackendPort, client: AddressWords, clientPort: number, ack?: number): UnloggedFlow | null;
   /** Reports what the kernel has counted since the last call. Call it also before `setEndpoints`. */

@@ -1,8 +1,9 @@
 /** A handshake that a host's kernel has not logged, in a flood, ends like one that the agent knows. */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { DipId } from "../../lib/core/brands.js";
 import { type HostItem, hostItemKey } from "../../lib/dataplane/host-items.js";
-import { TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
-import { DIP, endpointItem, MUX, remove, type Sent, upsert, VIP } from "../agent/dataplane/agent-kit.js";
+import { tagOf, TO_OWNER, writeBackendTag } from "../../lib/packet/backend-tag.js";
+import { DIP, dipItem, endpointItem, MUX, remove, type Sent, upsert, VIP } from "../agent/dataplane/agent-kit.js";
 import { encapsulate, read, tcp } from "../packet/packet-kit.js";
 import { poolOf } from "./carrier-bench.js";
 import { BACKEND_ITEMS, HostKernel, KernelHost } from "./kernel-host.js";
@@ -12,6 +13,8 @@ import { RETURNABLE_TTL, withOuterTtl } from "./outer-ttl.js";
 const CLIENT = "198.51.100.7:40000";
 /** Host of the pool's other member. */
 const OTHER_HOST = "10.0.9.9";
+/** A second backend behind the locator of the first. */
+const SHARER = { dipId: 4 as DipId, address: "10.0.0.4", locator: DIP };
 const CLIENT_ISN = 5_000_000;
 const BACKEND_ISN = 9_000_000;
 /** Acknowledgement number of a client that has chosen another backend. */
@@ -32,7 +35,7 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
   let host: KernelHost;
 
   beforeEach(() => {
-    kernel = new HostKernel();
+    kernel = new HostKernel([SHARER]);
     host = new KernelHost(kernel, ITEMS);
     host.elapse(20); // the kernel learns the endpoints
   });
@@ -136,21 +139,61 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
     expect(elapse(3_000)).toContain(MUX);
   });
 
-  it.each([false, true])("completes a handshake within a limit; a copy of its SYN was returned: %s", (wasReturned) => {
-    const other = "198.51.100.8:40000";
-    host.change(upsert({ kind: "owner", poolId: 1, dipId: 1, locator: DIP, maxConnections: 1 } as HostItem));
-    elapse(20);
-    host.fromMux(tcp(other, `${VIP}:80`, "S"));
-    host.fromBackend(tcp(`${DIP}:8080`, other, "SA", { acknowledgement: 1 }));
-    if (wasReturned) expect(fromClient("S", CLIENT_ISN)).toEqual([MUX]);
-    host.fromMux(tcp(other, `${VIP}:80`, "R", { sequence: 1 }));
-    elapse(1_000);
-    sendSyn(false);
-    answerSyn();
-    elapse(20);
-    if (wasReturned) expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK), "chose another").toEqual([OTHER_HOST]);
-    expect(fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1)).toEqual(["backend"]);
-    expect(fromBackend("A", BACKEND_ISN + 1, CLIENT_ISN + 1)).toEqual(["client A"]);
+  describe("whose limited member accepts a copy of a returned SYN in a flood", () => {
+    const ACK = tcp(CLIENT, `${VIP}:80`, "A", { sequence: CLIENT_ISN + 1, acknowledgement: BACKEND_ISN + 1 });
+    const OTHER = "198.51.100.8:40000";
+
+    function sendTagged(client: string, sequence: number): readonly string[] {
+      const syn = encapsulate(tcp(client, `${VIP}:80`, "S", { sequence }), MUX, DIP);
+      writeBackendTag(new DataView(syn.buffer), 0, tagOf(1));
+      return receivers(host.wire(syn));
+    }
+
+    function fill(client: string): void {
+      expect(sendTagged(client, 0)).toEqual(["backend"]);
+      host.fromBackend(tcp(`${DIP}:8080`, client, "SA", { acknowledgement: 1 }));
+      host.fromMux(tcp(client, `${VIP}:80`, "A", { sequence: 1, acknowledgement: 1 }));
+      host.fromBackend(tcp(`${DIP}:8080`, client, "A", { sequence: 1, acknowledgement: 1 }));
+      elapse(20);
+    }
+
+    function answerCopy(more: readonly HostItem[] = []): void {
+      const limit = { kind: "owner", poolId: 1, dipId: 1, locator: DIP, maxConnections: 1 } as HostItem;
+      host.change(...[...more, limit].map(upsert));
+      elapse(20);
+      fill(OTHER);
+      expect(sendTagged(CLIENT, CLIENT_ISN)).toEqual([MUX]);
+      host.fromMux(tcp(OTHER, `${VIP}:80`, "R", { sequence: 1 }));
+      elapse(1_000);
+      kernel.hasEmptyBuckets = true;
+      expect(sendTagged(CLIENT, CLIENT_ISN)).toEqual(["backend"]);
+      kernel.hasEmptyBuckets = false;
+      answerSyn();
+      elapse(20);
+    }
+
+    it.each([
+      ["from a MUX", MUX, []],
+      ["by second chance", OTHER_HOST, []],
+      ["at a shared locator", MUX, [dipItem(SHARER.dipId, SHARER.address, DIP), ...poolOf([1, SHARER.dipId], DIP)]],
+    ])("delivers the ACK that comes %s", (_, sender, more) => {
+      answerCopy(more);
+      const { toBackend } = host.wire(encapsulate(ACK, sender, DIP));
+      expect(toBackend.map((packet) => read(packet).flow)).toEqual([`${CLIENT} > ${DIP}:8080`]);
+      expect(fromBackend("A", BACKEND_ISN + 1, CLIENT_ISN + 1)).toEqual(["client A"]);
+    });
+
+    it("passes on the ACK of another backend's answer", () => {
+      answerCopy();
+      expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK)).toEqual([OTHER_HOST]);
+    });
+
+    it("drops the ACK if the member is full again", () => {
+      answerCopy();
+      elapse(1_000);
+      fill("198.51.100.9:40000");
+      expect(receivers(host.fromMux(ACK))).toEqual([]);
+    });
   });
 
   it("resets a download with much data in flight at the end of its drain", () => {

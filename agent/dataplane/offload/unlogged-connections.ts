@@ -15,6 +15,7 @@ import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST } from "../../../lib/packet/tcp.j
 import { isReturned } from "../flows/tcp-track.js";
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
+import { endOf } from "../records/flow-ends.js";
 import type { InheritedFlows } from "./inherited-flows.js";
 import type { TrackerStages } from "./tracker.js";
 
@@ -56,23 +57,28 @@ export class UnloggedConnections {
   }
 
   /** Call it before the DIP of a decapsulated packet is chosen. */
-  fromWire({ inner, source, destination }: HostPacket, nowMs: number): void {
+  fromWire(packet: HostPacket, nowMs: number): void {
     const { addresses, rules } = this.#parts;
-    if (rules.removed.isEmpty || !this.#stages.life.unknown.hasRefused(nowMs)) return;
-    if (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner)) return;
+    const { inner, source, destination } = packet;
+    if (inner.protocol !== PROTOCOL_TCP || startsTcpFlow(inner) || !this.#stages.life.unknown.hasRefused(nowMs)) return;
+    this.#replaceReturned(packet, nowMs);
+    if (rules.removed.isEmpty) return;
     for (const endpoint of rules.removed.at(addresses.wordsOf(destination), inner.destinationPort))
       this.#takeOver(rules.findUnlogged(endpoint, addresses.wordsOf(source), inner.sourcePort), nowMs);
   }
 
-  /** Replaces a returned `packet.entry` if the segment completes the handshake of an unlogged copy of its SYN. */
-  replaceReturned(packet: HostPacket, nowMs: number): void {
-    const { addresses, nat, rules } = this.#parts;
-    const { entry, batch, inner, dipId } = packet;
-    if (entry === NOT_FOUND || !isReturned(nat, entry) || !this.#stages.life.unknown.hasRefused(nowMs)) return;
-    const to = { dipId, dip: addresses.wordsOf(nat.dip(entry)), dipPort: nat.dipPort(entry) };
-    const ack = batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT);
-    const flow = rules.findUnlogged(to, addresses.wordsOf(nat.remoteInside(entry)), nat.remotePortInside(entry), ack);
-    if (flow !== null) packet.entry = this.#adopt(flow, nowMs);
+  /** Replaces the entry of a SYN that went back to the MUX, if the segment acknowledges an answer to another copy. */
+  #replaceReturned({ batch, inner, source, destination: vip, slot }: HostPacket, nowMs: number): void {
+    const { addresses, nat, rules, tables } = this.#parts;
+    const { sourcePort, destinationPort, transportOffset } = inner;
+    const entry = nat.findAtLocator(source, vip, sourcePort, destinationPort, PROTOCOL_TCP, slot, tables.locators);
+    if (entry === NOT_FOUND || !isReturned(nat, entry)) return;
+    const [dip, client] = [addresses.wordsOf(nat.dip(entry)), addresses.wordsOf(nat.remoteInside(entry))];
+    const backend = { dipId: tables.dipId(nat.dipSlot(entry)), dip, dipPort: nat.dipPort(entry) };
+    const ack = batch.view.getInt32(transportOffset + TCP_ACKNOWLEDGEMENT);
+    const flow = rules.findUnlogged(backend, client, nat.remotePortInside(entry), ack);
+    if (flow !== null) this.#stages.life.end(entry, endOf(nat, entry), nowMs); // first, to make room in a full table
+    this.#takeOver(flow, nowMs);
   }
 
   /** Adopts the flow, and sends its next packets through the pipeline. */
