@@ -108,8 +108,7 @@ const SHAPES_MAX = 64;
 
 function sortedNames(item: object): readonly string[] {
   const names = Object.keys(item);
-  let known = shapes.get(names.length);
-  if (known === undefined) shapes.set(names.length, (known = []));
+  const known = shapes.getOrInsert(names.length, []);
   for (const shape of known) if (shape.names.every((name, at) => name === names[at])) return shape.sorted;
   const sorted = [...names].sort();
   if (known.length < SHAPES_MAX) known.push({ names, sorted });

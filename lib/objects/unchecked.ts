@@ -18,9 +18,8 @@ export function findTwins(
   items.forEach((item: unknown, at) => {
     const identity = identify(item);
     if (identity === null) return;
-    const first = seen.get(identity);
-    if (first === undefined) seen.set(identity, at);
-    else found({ at, first, identity });
+    const first = seen.getOrInsert(identity, at);
+    if (first !== at) found({ at, first, identity });
   });
 }
 

@@ -64,10 +64,9 @@ export class Staleness {
 
   /** Stores a status that a peer has sent. Call in the order of sending. */
   received(muxId: number, status: PeerStatus, own: Progress): void {
-    const seen = this.#seen.get(muxId);
-    if (seen === undefined) this.#seen.set(muxId, { status, ahead: null });
-    else seen.status = status;
-    this.#compare(this.#seen.get(muxId)!, own);
+    const seen = this.#seen.getOrInsert(muxId, { status, ahead: null });
+    seen.status = status;
+    this.#compare(seen, own);
   }
 
   /** Excludes a stall of this process of `ms` from the ages of all statuses. */

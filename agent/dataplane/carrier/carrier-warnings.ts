@@ -51,9 +51,7 @@ export class CarrierWarnings {
       if (!nat.isLive(entry) || !tables.carriers.has(nat.dipSlot(entry)) || isEvictable(nat, entry)) continue;
       const key = (tables.carriers.slotAt(nat.dip(entry)) * 65_536 + nat.dipPort(entry)) * 2;
       const name = key + Number(nat.protocol(entry) === PROTOCOL_TCP);
-      const service = services.get(name);
-      if (service === undefined) services.set(name, { entry, used: 1 });
-      else service.used++;
+      services.getOrInsert(name, { entry, used: 0 }).used++;
     }
     const before = this.#short;
     this.#short = new Set();

@@ -120,8 +120,7 @@ export class OpenConnections {
       if (!service.leastConnections && service.maxConnections === Infinity) continue;
       const name = memberName(service.poolId, service.item.dipId);
       const past = before.get(name) ?? { reserved: new Map(), crowdedAtMs: -Infinity, floodedUntilMs: -Infinity };
-      const member = members.get(name) ?? { ...past, number: members.size + 1, name, service, open: 0 };
-      members.set(name, member);
+      const member = members.getOrInsert(name, { ...past, number: members.size + 1, name, service, open: 0 });
       this.#ofService.set(service, member);
     }
     this.#members = [...members.values()];
