@@ -19,6 +19,8 @@ const LOOK_MS = 50;
 const KERNEL_WORDS = [
   ...["quiet", "panic=-1", "net.ifnames=0"],
   ...["no_timer_check", "cryptomgr.notests", "mitigations=off"], // these take long, or fail under emulation
+  // On a busy machine Linux gives up the TSC and patches its scheduler's clock. qemu may then run a stale breakpoint.
+  "tsc=nowatchdog",
   "norandmaps", // qemu then translates the code of a program once, and not for each process
   ...["systemd.unit=commands.service", "systemd.condition-needs-update=0"],
 ];
