@@ -21,6 +21,7 @@ import {
   PROCESS_MARK_BYTES,
   readHostProbe,
   readsMembers,
+  readsOpenedFlows,
   withMembers,
   TERM_WAITS,
 } from "../../lib/dataplane/host-probe.js";
@@ -100,6 +101,11 @@ export class HostAnswers {
   /** Tunnel format for this host's own packets. The MUXes choose it, since they test what the network carries. */
   get format(): TunnelFormat {
     return this.#format;
+  }
+
+  /** True if a MUX would count a message `OPENED_FLOWS` as forged. */
+  hasOlderMux(nowMs: number): boolean {
+    return this.#probers.values().some(({ probe, atMs }) => nowMs - atMs < PROBER_MS && !readsOpenedFlows(probe));
   }
 
   /** Returns the members that MUXes currently avoid because this host has reported them as down. */

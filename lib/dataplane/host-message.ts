@@ -12,6 +12,7 @@ import { isEqualTag, SIP_TAG_BYTES, sipHash128 } from "./sip-hash.js";
 
 export const PINNED_FLOWS = 0x41534631; // "ASF1"
 export const ORPHANED_FLOWS = 0x41444631; // "ADF1"
+export const OPENED_FLOWS = 0x414f4631; // "AOF1"
 export const FIRST_CLAIM = 0x41464331; // "AFC1"
 export const CLAIMED_FLOWS = 0x41434631; // "ACF1"
 export const MEMBER_LOADS = 0x414d4c31; // "AML1"

@@ -19,7 +19,7 @@
  *    24  8  mark of the agent's process: first 8 bytes of its boot id
  *           in a probe, byte 24 is the tunnel format between hosts: 0 IP-in-IP, 1 UDP, 2 not known yet
  *           byte 25 is 1 if the MUX has no Manager, and asks for the health of the members
- *           byte 26 is 1 if the MUX understands "members", and byte 27 if it understands an agent's lateness
+ *           bytes 26 to 28 are 1 if the MUX understands "members", an agent's lateness, and `OPENED_FLOWS`
  *    32     only in a message with members: 16 of them, unused ones as zeros. Each has five numbers of 4 bytes: its
  *           pool, its DIP, its verdict, and the epoch and DIP of the pool's active member. 0: not known
  *
@@ -120,9 +120,7 @@ export function markOfProbe(amongHosts: TunnelFormat | null, wantsMembers = fals
   const mark = new Uint8Array(PROCESS_MARK_BYTES);
   mark[0] = FORMAT_CODES.indexOf(amongHosts);
   mark[1] = wantsMembers ? 1 : 0;
-  mark[2] = 1;
-  mark[3] = 1;
-  return mark;
+  return mark.fill(1, 2, 5);
 }
 
 export const formatAmongHosts = (probe: HostProbeMessage): TunnelFormat | null =>
@@ -131,6 +129,8 @@ export const formatAmongHosts = (probe: HostProbeMessage): TunnelFormat | null =
 export const asksForMembers = (probe: HostProbeMessage): boolean => probe.agentMark[1] === 1;
 
 export const readsMembers = (probe: HostProbeMessage): boolean => probe.agentMark[2] === 1;
+
+export const readsOpenedFlows = (probe: HostProbeMessage): boolean => probe.agentMark[4] === 1;
 
 export interface PoolMember {
   readonly poolId: number;

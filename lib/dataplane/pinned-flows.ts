@@ -29,6 +29,9 @@
  * redirects no forwarded flow, except a closed one to its newer handshake. So an old message cannot harm a newer flow.
  * (T3) An orphaned flow's entry is removed only if it points to this DIP's locator. A UDP flow also keeps its entry
  * while its member accepts new flows of the rule, and a TCP connection while a newer one on its ports is pending.
+ * (T4) A MUX that has missed a SYN may keep the entry of an earlier connection with its ports. A report of *opened*
+ * flows replaces that entry if it is closed or silent. Other reports do not: they include connections whose client
+ * is gone.
  */
 import { readAddress, writeAddress } from "../packet/address-words.js";
 
@@ -36,6 +39,8 @@ import { readAddress, writeAddress } from "../packet/address-words.js";
 export const HOST_MESSAGE_PORT = 46_803;
 /** Maximum number of flows in one message, which then fits 1,500 bytes with all headers. */
 export const FLOW_LIST_MAX = 32;
+/** A new connection is reported when it has been open for once to twice this time in ms. */
+export const OPENED_AGE_MS = 300;
 
 const HEAD_BYTES = 4;
 const FLOW_BYTES = 40;

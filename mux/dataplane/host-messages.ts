@@ -4,6 +4,7 @@ import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { FASTPATH_ADDRESS } from "../../lib/dataplane/fastpath-message.js";
 import {
   CLAIMED_FLOWS,
+  OPENED_FLOWS,
   ORPHANED_FLOWS,
   FIRST_CLAIM,
   type HostMessage,
@@ -38,6 +39,7 @@ import type { MuxTables } from "./tables.js";
  */
 const CHECKS_PER_SECOND = [
   [PINNED_FLOWS, 1_000],
+  [OPENED_FLOWS, 1_000],
   [ORPHANED_FLOWS, 1_000],
   [CLAIMED_FLOWS, 1_000],
   [FIRST_CLAIM, 10_000],
@@ -104,7 +106,7 @@ export class HostMessages {
     if (kind === FIRST_CLAIM) return this.#firstClaim(content, dipSlot, now, out);
     const flows = readFlowList(content);
     if (flows === null) return DROP.peer_forged;
-    if (kind !== CLAIMED_FLOWS) return pinned.receive(flows, dipSlot, kind === ORPHANED_FLOWS, now);
+    if (kind !== CLAIMED_FLOWS) return pinned.receive(flows, dipSlot, kind, now);
     this.#notify(pinned.claim(flows, dipSlot, false, now), now, out);
     return NO_FAULT;
   }

@@ -5,16 +5,17 @@
  */
 import { DROP } from "../../lib/dataplane/drop-reasons.js";
 import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
+import { OPENED_FLOWS, ORPHANED_FLOWS } from "../../lib/dataplane/host-message.js";
 import { MEMBER_DRAINING, MEMBER_UP } from "../../lib/dataplane/mux-items.js";
 import { ownerOfPort, ruleOf } from "../../lib/dataplane/port-owner.js";
-import type { ReportedFlow } from "../../lib/dataplane/pinned-flows.js";
+import { OPENED_AGE_MS, type ReportedFlow } from "../../lib/dataplane/pinned-flows.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../lib/packet/ipv4.js";
 import { startsTcpFlow } from "../../lib/packet/parse.js";
 import type { Fastpath } from "./fastpath.js";
-import { type FlowTable, HANDED_OVER, HAS_SUCCESSOR, TRUSTED } from "./flow-table.js";
+import { CLOSED, type FlowTable, HANDED_OVER, HAS_SUCCESSOR, TRUSTED } from "./flow-table.js";
 import type { Handshakes } from "./handshakes.js";
 import type { Pool } from "./pool-table.js";
 import type { MuxTables } from "./tables.js";
@@ -104,18 +105,19 @@ export class PinnedFlows {
       return added;
     }
     if (startsTcpFlow(header)) return this.#handshakes.begin(entry, header, member, sequence, now);
+    flows.setIsn(entry, sequence);
     flows.restart(entry, member, generation, now);
     return flows.isLive(entry) ? entry : NOT_FOUND; // the quota was full
   }
 
-  /** Applies a host's report of pinned or orphaned flows of the DIP. Returns `NO_FAULT` or a drop reason's number. */
-  receive(named: readonly ReportedFlow[], dipSlot: number, areOrphaned: boolean, now: number): number {
+  /** Applies a host's pinned, orphaned or opened flows of the DIP. Returns `NO_FAULT` or a drop reason's number. */
+  receive(named: readonly ReportedFlow[], dipSlot: number, kind: number, now: number): number {
     let verdict = NO_FAULT;
     for (const flow of named) {
       const found = this.#find(flow);
       if (found === null) continue;
-      if (areOrphaned) this.#release(found, dipSlot);
-      else if (!this.#learn(found, dipSlot, now)) verdict = DROP.peer_forged;
+      if (kind === ORPHANED_FLOWS) this.#release(found, dipSlot);
+      else if (!this.#learn(found, dipSlot, kind === OPENED_FLOWS, now)) verdict = DROP.peer_forged;
     }
     return verdict;
   }
@@ -169,7 +171,8 @@ export class PinnedFlows {
   }
 
   /** Adds an entry for a pinned flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
-  #learn({ vipSlot, ports, hash, entry: known, storedMember }: Reported, dipSlot: number, now: number): boolean {
+  #learn(flow: Reported, dipSlot: number, hasOpened: boolean, now: number): boolean {
+    const { vipSlot, ports, hash, entry: known, storedMember } = flow;
     const { vips, dips, members } = this.#tables;
     const [ofVip, ofDip] = [vips.tenantTags[vipSlot]!, dips.tenantTags[dipSlot]!]; // slots in use
     if (ofVip !== ofDip && ofVip !== 0 && ofDip !== 0) return false; // 0: the Managers are of an older build
@@ -182,8 +185,9 @@ export class PinnedFlows {
       ofPool = NOT_FOUND; // the DIP left this pool long ago: the connection is of the rule's former pool
     }
     if (known !== NOT_FOUND) this.#handshakes.answered(known, this.#flow, ofPool, now);
+    const isOtherMember = ofPool !== NOT_FOUND && ofPool !== storedMember;
     const entry =
-      known === NOT_FOUND || (ofPool !== NOT_FOUND && ofPool !== storedMember && this.#isHearsay(known))
+      known === NOT_FOUND || (isOtherMember && (this.#isHearsay(known) || (hasOpened && this.#isFormer(known, now))))
         ? this.#pin(hash, this.#flow, vipId, ports, ofPool === NOT_FOUND ? members.pin(dipId, dipSlot) : ofPool, 0, now)
         : this.#correct(known, dipSlot, now);
     if (entry !== NOT_FOUND) this.#flows.confirm(entry, now); // the flow has had packets, so it is trusted
@@ -200,6 +204,12 @@ export class PinnedFlows {
   #isHearsay(entry: number): boolean {
     const flows = this.#flows;
     return flows.packets(entry) === 0 && flows.isn(entry) === 0 && !flows.has(entry, HANDED_OVER);
+  }
+
+  /** True if the entry may be of an earlier connection than the one that has just opened with its ports (T4). */
+  #isFormer(entry: number, now: number): boolean {
+    const flows = this.#flows;
+    return !flows.has(entry, HAS_SUCCESSOR) && (flows.has(entry, CLOSED) || flows.idleMs(entry, now) >= OPENED_AGE_MS);
   }
 
   /**

@@ -4,99 +4,18 @@
  */
 import { afterEach, describe, expect, it } from "vitest";
 import type { IpAddress, Port } from "../../lib/core/brands.js";
-import type { TcpApplication } from "../../sandbox/endpoints/endpoint.js";
-import * as tcp from "../../sandbox/endpoints/mini-tcp.js";
-import { readPacket, type Tuple, writeTcp } from "../../sandbox/endpoints/packets.js";
+import { readPacket } from "../../sandbox/endpoints/packets.js";
 import type { RouterPort } from "../../sandbox/router-model.js";
+import { Client, echo } from "./port-client.js";
 import { address, poolObject, ruleObject, vipObject, WholeSite } from "./whole-site.js";
 
 const [VIP, OTHER_VIP] = [address("203.0.113.10"), address("203.0.113.11")];
 const DIPS = ["10.0.1.1", "10.0.2.1", "10.0.3.1"];
 const ECHO_PORT = 7 as Port;
 const CLIENTS_EACH = 18;
-/** Linux repeats a SYN after a second. */
-const SETTINGS = { ...tcp.TCP_SETTINGS, rtoMinMs: 1_000 };
-/** Linux answers segments outside its window at most once in this time, which prevents loops of ACKs. */
-const CHALLENGE_MS = 500;
 
 let site: WholeSite;
-let inject: (packet: Uint8Array) => void;
 afterEach(() => site.stop());
-
-const echo: TcpApplication = {
-  received(connection, payload) {
-    const text = Buffer.from(payload).toString();
-    if (text === "close") connection.close();
-    else if (text === "reset") connection.abort();
-    else connection.send(payload);
-  },
-  peerClosed: (connection) => connection.close(),
-  ended: () => undefined,
-};
-
-/** A client that opens all its connections from one port. */
-class Client {
-  /** The answers on the present connection, and the reason if it is broken. */
-  heard = "";
-  readonly #port: Port;
-  #tuple!: Tuple;
-  #connection!: tcp.TcpConnection;
-  #challengeDueMs = 0;
-
-  constructor(port: number) {
-    this.#port = port as Port;
-  }
-
-  connect(destination: IpAddress): void {
-    const source = site.clients[0]!.address;
-    this.#tuple = { source, sourcePort: this.#port, destination, destinationPort: 80 as Port };
-    this.#connection = tcp.connect(site.world.env("outside").random, site.nowMs, SETTINGS);
-    this.heard = "";
-    this.#follow([]);
-  }
-
-  send(text: string): void {
-    tcp.send(this.#connection, Buffer.from(text));
-    this.#follow([]);
-  }
-
-  close(): void {
-    tcp.close(this.#connection);
-    this.#follow([]);
-  }
-
-  receive(segment: tcp.TcpSegment): void {
-    const { state, rcvNxt } = this.#connection;
-    if (state !== "syn-sent" && Math.abs(tcp.distance(segment.seq, rcvNxt)) > tcp.WINDOW_BYTES) {
-      if (site.nowMs < this.#challengeDueMs) return;
-      this.#challengeDueMs = site.nowMs + CHALLENGE_MS;
-    }
-    const events: tcp.TcpEvent[] = [];
-    const refusal = tcp.refusalOf(this.#connection, segment);
-    if (refusal === null) tcp.receive(this.#connection, segment, site.nowMs, events);
-    else this.#put(refusal);
-    this.#follow(events);
-  }
-
-  tick(nowMs: number): void {
-    const events: tcp.TcpEvent[] = [];
-    tcp.tick(this.#connection, nowMs, events);
-    this.#follow(events);
-  }
-
-  #follow(events: readonly tcp.TcpEvent[]): void {
-    for (const event of events) {
-      if (event.kind === "received") this.heard += Buffer.from(event.payload).toString();
-      if (event.kind === "broken") this.heard += event.reason;
-      if (event.kind === "peer-closed") tcp.close(this.#connection);
-    }
-    tcp.flush(this.#connection, site.nowMs, (segment) => this.#put(segment));
-  }
-
-  #put(segment: tcp.TcpSegment): void {
-    inject(writeTcp(this.#tuple, segment));
-  }
-}
 
 /** Earlier connections from a client's port, by how they end. `OTHER_VIP` leads to the backend that will leave. */
 const FORMER: readonly { what: string; vip: IpAddress | null; end?: (client: Client) => void }[] = [
@@ -136,7 +55,7 @@ describe.each(POOLS)("with $pool, a connection opens although its first backend 
   const { spec, hosts, members } = chosen;
   it.each(FAULTS.map((each) => [each.fault, each] as const))("if %s", async (_, { first, then, dies }) => {
     const cases = FORMER.flatMap((former) => Array.from({ length: CLIENTS_EACH }, () => former));
-    const clients = cases.map((__, at) => new Client(1_024 + at));
+    let clients: readonly Client[] = [];
     const late: (() => void)[] = [];
     let loss: Loss = "none";
 
@@ -166,7 +85,8 @@ describe.each(POOLS)("with $pool, a connection opens although its first backend 
       vipObject("web", VIP, rules("web")),
       vipObject("other", OTHER_VIP, rules("first")),
     );
-    inject = await site.injector();
+    const inject = await site.injector();
+    clients = cases.map((__, at) => new Client(site, inject, 1_024 + at));
     clientAddress = Buffer.from(site.clients[0]!.address.split(".").map(Number));
     for (const [host, backends] of hosts.entries())
       for (const n of backends.keys()) site.backend(host + 1, n + 1).listen(ECHO_PORT, echo);

@@ -29,6 +29,7 @@ import { ALL_CLOSED, LAST_TRY, readBackendTag, TAG_BITS, tagOf } from "../../../
 import { TCP_ACK, TCP_ACKNOWLEDGEMENT, TCP_RST, TCP_SEQUENCE, TCP_SYN } from "../../../lib/packet/tcp.js";
 import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-queues.js";
+import { INBOUND } from "../flows/nat-state.js";
 import type { PinnedFlowReporter } from "../flows/pinned-flows.js";
 import { hasLostEndpoint } from "../flows/reused-entries.js";
 import { hasSeenBackend, isAborted, isReturned } from "../flows/tcp-track.js";
@@ -114,7 +115,7 @@ export class Redispatch {
     this.#syns.remove(entry);
     if (service === undefined || !life.isUnanswered(entry)) return service;
     const tag = readBackendTag(batch.view, outer);
-    pinned.setDispatched(entry, (tag & TAG_BITS) === tagOf(dipId) || tag === ALL_CLOSED);
+    pinned.setDispatched(entry, (tag & TAG_BITS) === tagOf(dipId) || tag === ALL_CLOSED, service.leastConnections);
     return service;
   }
 
@@ -146,7 +147,7 @@ export class Redispatch {
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
     const wasAborted = isAborted(nat, entry); // by the end of a drain, perhaps without a known ACK
     if (distance >= -NEAR_BYTES && distance <= (wasAborted ? IN_FLIGHT_BYTES : NEAR_BYTES)) return false;
-    return this.#services.ofEntry(entry) !== undefined || (!wasAborted && hasLostEndpoint(this.#parts, entry));
+    return nat.direction[entry] === INBOUND && !(wasAborted && hasLostEndpoint(this.#parts, entry));
   }
 
   // ---- answers of backends, each with a NAT entry; true: the client must not get it ----

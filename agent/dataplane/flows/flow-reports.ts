@@ -1,5 +1,4 @@
 /** Sends messages about flows to every MUX (`lib/dataplane/pinned-flows.ts`). */
-import { CLAIMED_FLOWS, ORPHANED_FLOWS, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import {
   type FourWords,
@@ -10,8 +9,6 @@ import {
 import type { HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
-
-const KINDS = { pinned: PINNED_FLOWS, orphaned: ORPHANED_FLOWS, claimed: CLAIMED_FLOWS };
 
 function wordsOf({ addresses }: HostParts, address: number): FourWords {
   const [a = 0, b = 0, c = 0, d = 0] = addresses.wordsOf(address);
@@ -31,7 +28,7 @@ export function flowOfEntry(parts: HostParts, entry: number): ReportedFlow {
   };
 }
 
-/** Collects flows of one kind until `send`. */
+/** Collects flows for messages of one kind (`host-message.ts`) until `send`. */
 export class FlowReports {
   /** Number of messages that `send` will write for each MUX. */
   messages = 0;
@@ -40,10 +37,10 @@ export class FlowReports {
   readonly #kind: number;
   readonly #byDip = new Map<number, ReportedFlow[]>();
 
-  constructor(parts: HostParts, sender: MuxMessages, kind: keyof typeof KINDS) {
+  constructor(parts: HostParts, sender: MuxMessages, kind: number) {
     this.#parts = parts;
     this.#sender = sender;
-    this.#kind = KINDS[kind];
+    this.#kind = kind;
   }
 
   /** True if another flow of the DIP fits into a message that has already been begun. */

@@ -12,6 +12,7 @@
  * A TCP connection is orphaned if second chance forwards it while its MUX may have it recorded for this host. That is
  * possible if the connection has an entry here, or if its slot belongs to another host. Resets are not reported.
  */
+import { ORPHANED_FLOWS } from "../../../lib/dataplane/host-message.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { NOT_FOUND } from "../../../lib/dataplane/word-index.js";
 import { PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP } from "../../../lib/packet/ipv4.js";
@@ -48,7 +49,7 @@ export class OrphanedFlows {
   constructor(parts: HostParts, sender: MuxMessages, life: FlowLife) {
     this.#parts = parts;
     this.#life = life;
-    this.#reports = new FlowReports(parts, sender, "orphaned");
+    this.#reports = new FlowReports(parts, sender, ORPHANED_FLOWS);
   }
 
   /** True for the entry of an inbound datagram flow that came through a VIP. */

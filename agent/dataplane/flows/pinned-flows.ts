@@ -9,13 +9,16 @@
  * A connection that its MUX has dispatched past the owner of its slot is a pinned flow from its beginning. It is
  * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. A connection that second chance has found
  * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
+ * These reports call the flows *opened*. With least connections, one at its slot's owner gets such a report, too.
  *
  * All flows that a backend has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
  * claimed (`lib/dataplane/claimed-flows.ts`). A quiet one is only reported: another member may have its ports by now.
  *
  * A former member that fails its health checks also causes three walks, which orphan its flows (`orphaned-flows.ts`).
  */
+import { CLAIMED_FLOWS, OPENED_FLOWS, ORPHANED_FLOWS, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
+import { OPENED_AGE_MS } from "../../../lib/dataplane/pinned-flows.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
@@ -36,13 +39,13 @@ const ENTRIES_PER_TICK = 4_096;
 /** A flow is in use for this many ms after its last packet. The kernel's packets are seen up to a second late. */
 const IN_USE_MS = 3_000;
 
-/** Interval in ms of the reports of dispatched connections. */
-const DISPATCHED_MS = 300;
 /** Maximum number of half-open entries. More count as a flood and are not reported, to spare the MUXes' tables. */
 const HANDSHAKES_MAX = 256;
 // States of a dispatched connection.
 const IN_HANDSHAKE = 1;
 const LISTED = 2;
+/** Added to the state of a connection that is only reported as opened. */
+const AT_OWNER = 4;
 
 export class PinnedFlowReporter {
   /** Number of pinned flows that the last complete walk found. */
@@ -51,11 +54,12 @@ export class PinnedFlowReporter {
   readonly #chance: SecondChance;
   readonly #orphaned: OrphanedFlows;
   readonly #pinnedReports: FlowReports;
+  readonly #openedReports: FlowReports;
   readonly #orphanedReports: FlowReports;
   readonly #claimedReports: FlowReports;
   /** DIPs that have failed a health check, with the number of walks that are left for each. */
   readonly #failed = new Map<number, number>();
-  /** `IN_HANDSHAKE` or `LISTED` by entry; 0: the connection was not dispatched past the owner of its slot. */
+  /** `IN_HANDSHAKE` or `LISTED` by entry; 0: the connection is at the owner of its slot, and needs no report. */
   readonly #dispatched: Uint8Array;
   /** Entries of the dispatched connections that opened in this interval (`#opened`) and in the last (`#lasting`). */
   #opened: number[] = [];
@@ -73,20 +77,21 @@ export class PinnedFlowReporter {
     this.#parts = parts;
     this.#chance = chance;
     this.#orphaned = orphaned;
-    this.#pinnedReports = new FlowReports(parts, sender, "pinned");
-    this.#orphanedReports = new FlowReports(parts, sender, "orphaned");
-    this.#claimedReports = new FlowReports(parts, sender, "claimed");
+    this.#pinnedReports = new FlowReports(parts, sender, PINNED_FLOWS);
+    this.#openedReports = new FlowReports(parts, sender, OPENED_FLOWS);
+    this.#orphanedReports = new FlowReports(parts, sender, ORPHANED_FLOWS);
+    this.#claimedReports = new FlowReports(parts, sender, CLAIMED_FLOWS);
     this.#dispatched = parts.nat.records.column(Uint8Array);
   }
 
   /** Records whether the MUX sent the entry's SYN to another backend than the owner of its Maglev slot. */
-  setDispatched(entry: number, isIt: boolean): void {
-    this.#dispatched[entry] = isIt ? IN_HANDSHAKE : 0;
+  setDispatched(entry: number, isIt: boolean, hasLeastConnections = false): void {
+    this.#dispatched[entry] = isIt ? IN_HANDSHAKE : hasLeastConnections ? IN_HANDSHAKE | AT_OWNER : 0;
   }
 
   /** Notes that second chance has brought a segment of the entry. Call it before the segment is tracked. */
   found(entry: number): void {
-    if (this.#dispatched[entry] === 0) this.setDispatched(entry, true);
+    this.#dispatched[entry] = this.#dispatched[entry]! & ~AT_OWNER || IN_HANDSHAKE; // an entry in use
   }
 
   /** Notes a connection whose SYN this host has not seen. It may have been dispatched. */
@@ -97,8 +102,8 @@ export class PinnedFlowReporter {
   /** Call this when an entry's state changes. `isGone`: the entry is about to be removed. */
   update(entry: number, isGone: boolean): void {
     if (isGone) this.#dispatched[entry] = 0;
-    if (this.#dispatched[entry] !== IN_HANDSHAKE || !isEstablished(this.#parts.nat, entry)) return;
-    this.#dispatched[entry] = LISTED;
+    if (!this.#has(entry, IN_HANDSHAKE) || !isEstablished(this.#parts.nat, entry)) return;
+    this.#dispatched[entry]! ^= IN_HANDSHAKE | LISTED;
     this.#opened.push(entry);
   }
 
@@ -130,14 +135,19 @@ export class PinnedFlowReporter {
   }
 
   #reportDispatched(nowMs: number, out: PacketBatch): void {
-    const { nat } = this.#parts;
-    const lasting = this.#lasting.filter((entry) => this.#dispatched[entry] === LISTED && !nat.isClosed(entry));
+    const { nat, answers } = this.#parts;
+    const lasting = this.#lasting.filter((entry) => this.#has(entry, LISTED) && !nat.isClosed(entry));
     [this.#lasting, this.#opened] = [this.#opened, []];
-    this.#intervalEndMs = nowMs + DISPATCHED_MS;
+    this.#intervalEndMs = nowMs + OPENED_AGE_MS;
     if (lasting.length === 0) return;
-    for (const entry of lasting) this.#pinnedReports.addEntry(entry);
-    this.#pinnedReports.send(out);
+    const reports = answers.hasOlderMux(nowMs) ? this.#pinnedReports : this.#openedReports;
+    for (const entry of lasting) reports.addEntry(entry);
+    reports.send(out);
     this.#dueMs = Math.min(this.#dueMs, nowMs + AGAIN_MS);
+  }
+
+  #has(entry: number, state: number): boolean {
+    return (this.#dispatched[entry]! & state) !== 0; // an entry in use
   }
 
   #changed(nowMs: number): void {
@@ -196,7 +206,7 @@ export class PinnedFlowReporter {
     const isHandshake = nat.queues.queueOf[entry] === HALF_OPEN;
     // Answered handshakes count, except in a flood: their final ACK may have been lost together with their MUX.
     if (isHandshake && (!hasSeenBackend(nat, entry) || nat.queues.sizes[HALF_OPEN]! > HANDSHAKES_MAX)) return false;
-    if (this.#dispatched[entry] !== 0) return true;
+    if (this.#dispatched[entry] !== 0 && !this.#has(entry, AT_OWNER)) return true;
     if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from backend to backend
     return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry, nowMs);
   }

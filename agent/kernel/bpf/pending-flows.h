@@ -11,6 +11,7 @@
 #define UDP_IDLE_SEEN 114500   // two minutes
 #define FIRST_BYTES_MAX 65535  // number of bytes that a backend may send before the handshake completes
 #define RESET_BEHIND_MAX 65535 // bytes by which a client's reset may precede its last segment
+#define FAR_BYTES 65535        // as in `second-chance.ts`
 #define RESET_RANGE (1 << 24)  // the same, plus the bytes in flight by which it may follow a retransmission
 
 enum stage {
@@ -143,6 +144,15 @@ static __always_inline bool is_distant_reset(const struct packet_meta *meta, con
   const __u32 *next = pending->tcp_state.next; // equal until a segment follows the SYN
   bool ends_older = !pending->is_answered && next[1] != next[0];
   return meta->tcp_flags & TCP_RST && !ends_older && meta->sequence - next[0] + RESET_BEHIND_MAX > RESET_RANGE;
+}
+
+// True for a client's ACK whose numbers are both far from those of the closed connection with its ports. It belongs to
+// a newer connection at another backend, and comes from a MUX that has missed that SYN.
+static __always_inline bool is_of_newer(const struct packet_meta *meta, const struct pending_flow *pending) {
+  const __u32 *next = pending->tcp_state.next;
+  return pending->closed == BOTH_CLOSED && (meta->tcp_flags & (TCP_ACK | TCP_RST)) == TCP_ACK &&
+         meta->sequence - next[0] + FAR_BYTES > 2 * FAR_BYTES &&
+         meta->acknowledged - next[1] + FAR_BYTES > 2 * FAR_BYTES;
 }
 
 // Tracks the sequence numbers of a flow that stays UNLOGGED, and gives it a `number` once it is established.

@@ -2,9 +2,13 @@
 import { describe, expect, it } from "vitest";
 import type { DipId, IpAddress, PoolId, VipId } from "../../../lib/core/brands.js";
 import type { HostItem } from "../../../lib/dataplane/host-items.js";
-import { isSignedBy, readHostMessage, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
+import { isSignedBy, OPENED_FLOWS, readHostMessage, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
+import { appendHostProbe, HOST_PROBE, markOfProbe } from "../../../lib/dataplane/host-probe.js";
+import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { readFlowList } from "../../../lib/dataplane/pinned-flows.js";
-import { encapsulate, readEncapsulated, tcp } from "../../packet/packet-kit.js";
+import { MAPPED_WORD } from "../../../lib/packet/header.js";
+import { IP_IN_IP } from "../../../lib/packet/tunnel.js";
+import { address, encapsulate, packetsOf, readEncapsulated, tcp } from "../../packet/packet-kit.js";
 import { AgentBench, DIP, dipItem, HOST, MUX, muxItem, remove, type Sent, upsert, VIP } from "./agent-kit.js";
 
 const KEY = Uint8Array.from({ length: 16 }, (_, at) => at);
@@ -75,14 +79,30 @@ describe("a connection whose slot has gone to another host", () => {
     return bench;
   }
   const reports = (sent: Sent): readonly string[] => named({ ...sent, toWire: sent.toWire.filter(isAboutFlows) });
-  const isAboutFlows = (packet: Uint8Array): boolean =>
-    readHostMessage(readEncapsulated(packet).inner.bytes.subarray(28))?.kind === PINNED_FLOWS;
+  const kindOf = (packet: Uint8Array) => readHostMessage(readEncapsulated(packet).inner.bytes.subarray(28))?.kind;
+  const isAboutFlows = (packet: Uint8Array): boolean => [PINNED_FLOWS, OPENED_FLOWS].includes(kindOf(packet) ?? 0);
 
   it("is reported once second chance has had to find it", () => {
     const bench = moved({});
     expect([20, 1_000, 5_000].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([]);
     bench.wire(encapsulate(tcp(CLIENT, `${VIP}:80`, "A"), NEWER, DIP));
     expect([300, 300].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([`${MUX}: 40000`]);
+  });
+
+  it.each([
+    ["as opened to a MUX of this release", markOfProbe(null), OPENED_FLOWS],
+    ["as pinned to a MUX of release 0.4.0", Uint8Array.of(2, 0, 1, 0, 0, 0, 0, 0), PINNED_FLOWS],
+  ])("is then reported %s", (_, agentMark, kind) => {
+    const bench = moved({});
+    const probes = new PacketBatch();
+    const probe = { kind: HOST_PROBE, hostId: 1, sequence: 1, muxMark: new Uint8Array(8), agentMark } as const;
+    const words = (text: string) => Int32Array.of(0, 0, MAPPED_WORD, address(text));
+    appendHostProbe(probes, probe, words(MUX), words(DIP), IP_IN_IP);
+    bench.wire(packetsOf(probes)[0]!);
+    for (const ms of [20, 1_000, 5_000]) bench.elapse(ms);
+    bench.wire(encapsulate(tcp(CLIENT, `${VIP}:80`, "A"), NEWER, DIP));
+    const sent = [300, 300].flatMap((ms) => bench.elapse(ms).toWire);
+    expect(sent.filter(isAboutFlows).map(kindOf)).toEqual([kind]);
   });
 
   it("is reported at once if it may have been dispatched before the agent's start", () => {

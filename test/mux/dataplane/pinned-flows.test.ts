@@ -7,7 +7,7 @@ import type { IpAddress, Ipv4, PoolId } from "../../../lib/core/brands.js";
 import { FASTPATH_ADDRESS, fastpathHostKey } from "../../../lib/dataplane/fastpath-message.js";
 import { tenantTag } from "../../../lib/dataplane/digest.js";
 import { MEMBER_DOWN, MEMBER_ENDED, type MuxItem, type MuxPoolMember } from "../../../lib/dataplane/mux-items.js";
-import { ORPHANED_FLOWS, PINNED_FLOWS, writeHostMessage } from "../../../lib/dataplane/host-message.js";
+import { OPENED_FLOWS, ORPHANED_FLOWS, PINNED_FLOWS, writeHostMessage } from "../../../lib/dataplane/host-message.js";
 import { HOST_MESSAGE_PORT, writeFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { buildUdpPacket } from "../../../lib/packet/build.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
@@ -33,7 +33,7 @@ const MUX_KEY = Uint8Array.from({ length: 16 }, (_, at) => at);
 const ofHost = (n: number): MuxItem => ({ ...dipItem(n), hostId: n }) as MuxItem;
 
 /** Message from the host of DIP `dipId` about the client's connection to port 80 of the VIP. */
-function message(dipId: number, signedBy = dipId, { protocol = 6, isOrphaned = false } = {}): Uint8Array {
+function message(dipId: number, signedBy = dipId, { protocol = 6, kind = PINNED_FLOWS } = {}): Uint8Array {
   const flow = {
     remote: [0, 0, MAPPED_WORD, address("198.51.100.7")] as const,
     vip: [0, 0, MAPPED_WORD, address(VIP)] as const,
@@ -43,7 +43,6 @@ function message(dipId: number, signedBy = dipId, { protocol = 6, isOrphaned = f
   };
   const nobody = (FASTPATH_ADDRESS >>> 0) as Ipv4;
   const ports = { sourcePort: HOST_MESSAGE_PORT, destinationPort: HOST_MESSAGE_PORT };
-  const kind = isOrphaned ? ORPHANED_FLOWS : PINNED_FLOWS;
   const payload = writeHostMessage({ kind, dipId, content: writeFlowList([flow]) }, fastpathHostKey(MUX_KEY, signedBy));
   const inner = buildUdpPacket({ source: nobody, destination: nobody, ...ports, payload });
   return encapsulate(inner, locatorOf(dipId), MUX_ADDRESS);
@@ -68,6 +67,34 @@ describe("a flow whose rule has been removed", () => {
     expect(segmentTo(80, "R"), "the backend learns of it").toEqual([first]);
     expect(segmentTo(80, "S")).toEqual([]);
     expect(bench.drops()).toMatchObject({ rule_removed: 1, no_rule: 1 });
+  });
+});
+
+describe("a report of a connection whose ports have an entry for another member", () => {
+  /** Gives the ports an entry whose last segment has these flags. Returns the members that it does not name. */
+  function connect(lastFlags: string, silentMs: number): readonly number[] {
+    const [first] = segmentTo(80, "S");
+    segmentTo(80);
+    segmentTo(80, lastFlags);
+    bench.nowMs += silentMs;
+    return [1, 2, 3].filter((dipId) => locatorOf(dipId) !== first);
+  }
+
+  it.each([
+    ["replaces a closed entry if the connection has just opened", OPENED_FLOWS, "FA", 0, true],
+    ["replaces a silent entry if the connection has just opened", OPENED_FLOWS, "A", 300, true],
+    ["leaves an entry in use, whose connection may be newer than the report", OPENED_FLOWS, "A", 0, false],
+    ["leaves a half-closed, silent entry if the connection may be old", PINNED_FLOWS, "FA", 60_000, false],
+  ])("%s", (_, kind, lastFlags, silentMs, isReplaced) => {
+    const [other = 0] = connect(lastFlags, silentMs);
+    bench.send(message(other, other, { kind }));
+    expect(segmentTo(80).includes(locatorOf(other))).toBe(isReplaced);
+  });
+
+  it("gives way to the next one, which a late MUX reads at the same time", () => {
+    const others = connect("FA", 0);
+    for (const other of others) bench.send(message(other, other, { kind: OPENED_FLOWS }));
+    expect(segmentTo(80)).toEqual([locatorOf(others[1]!)]);
   });
 });
 
@@ -195,7 +222,7 @@ describe("a message about pinned flows", () => {
 });
 
 describe("a connection that the MUX has seen begin", () => {
-  const orphan = (dipId: number) => bench.send(message(dipId, dipId, { isOrphaned: true }));
+  const orphan = (dipId: number) => bench.send(message(dipId, dipId, { kind: ORPHANED_FLOWS }));
   /** The DIP that got the SYN, and another one. */
   let first: number, other: number;
   beforeEach(() => {
@@ -278,7 +305,7 @@ describe("a flow to one of two DIPs with one locator", () => {
     datagram();
     bench.change(pool(three));
     expect(datagram()).toBe(locatorOf(1));
-    bench.send(message(2, 1, { protocol: 17, isOrphaned: true }));
+    bench.send(message(2, 1, { protocol: 17, kind: ORPHANED_FLOWS }));
     expect(datagram()).toBe(locatorOf(3));
   });
 });
