@@ -44,11 +44,7 @@ const one = (read: () => number): (() => readonly Sample[]) => {
   return () => [{ value: read() }];
 };
 
-const gauge = (name: string, help: string, read: () => number): Metric => ({
-  name,
-  help,
-  read: one(read),
-});
+const gauge = (name: string, help: string, read: () => number): Metric => ({ name, help, read: one(read) });
 
 function raftMetrics(manager: Manager): readonly Metric[] {
   return [

@@ -86,12 +86,7 @@ export class Fabric {
       for (const address of addresses) routes.set(address, { kind: "host", name: "visitor", address: wire });
     for (const local of [...plan.clients, ...plan.servers, ...plan.clientsIpv6, ...plan.serversIpv6])
       routes.set(local, { kind: "local", name: local });
-    this.router = new RouterModel({
-      ecmp,
-      hashSeed: random.nextUint32(),
-      holdTimeMs: HOLD_TIME_MS,
-      routes,
-    });
+    this.router = new RouterModel({ ecmp, hashSeed: random.nextUint32(), holdTimeMs: HOLD_TIME_MS, routes });
     this.clients = plan.clients.map((address) => this.#local(address, random));
     this.servers = plan.servers.map((address) => this.#local(address, random));
     const backendPlans = plan.hosts.flatMap((host) =>

@@ -66,11 +66,7 @@ async function runDemo(env: Env, args: Arguments, folder: DataFolder, interrupte
     dnsZone,
     onEvent,
   });
-  const demo = new Demo(site, {
-    flows: args.flows,
-    print,
-    elapsedMs,
-  });
+  const demo = new Demo(site, { flows: args.flows, print, elapsedMs });
   const result = await Promise.race([demo.play(), interrupted.then(() => null)]);
   isOver = true;
   await site.stop();

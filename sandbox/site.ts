@@ -262,10 +262,7 @@ export function portsOf(
 export function bulkObjects(): readonly ApiObject[] {
   const bulk = (name: string, vip: IpAddress, pool: string): ApiObject => ({
     metadata: { tenant: "default", name },
-    vip: {
-      address: vip,
-      rules: [{ name: "bulk", protocol: 6, port: BULK_PORT, pool, backendPort: BULK_PORT }],
-    },
+    vip: { address: vip, rules: [{ name: "bulk", protocol: 6, port: BULK_PORT, pool, backendPort: BULK_PORT }] },
   });
   return [bulk("bulk", BULK_VIP, DEMO_POOL), bulk("bulk-ipv6", BULK_IPV6_VIP, IPV6_POOL)];
 }

@@ -96,11 +96,5 @@ function tupleOf(flow: ananta.v1.FiveTuple): FiveTuple | null {
   const destination = parseIpAddress(flow.destination);
   if (source === null || destination === null) return null;
   const { protocol, sourcePort, destinationPort } = flow;
-  return {
-    protocol,
-    source,
-    sourcePort,
-    destination,
-    destinationPort,
-  };
+  return { protocol, source, sourcePort, destination, destinationPort };
 }

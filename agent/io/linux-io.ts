@@ -180,12 +180,7 @@ export class LinuxIo implements PacketIo {
     );
     this.#quarantine = new Quarantine(clock, log);
     this.#problems = new InterfaceProblems(log);
-    this.#interfaces = new ServedInterfaces({
-      programs,
-      network,
-      log,
-      closing: (served) => this.#closing(served),
-    });
+    this.#interfaces = new ServedInterfaces({ programs, network, log, closing: (served) => this.#closing(served) });
     this.#replyPaths = new ReplyPaths({
       maps: programs.maps,
       hooks,

@@ -70,14 +70,7 @@ function rowsOf(global: DecodedObject, vips: readonly DecodedObject[], view: Clu
     const roundTripMs = known.get(name)?.roundTripMs || null;
     const vip = vips.find((one) => one.vip?.address === address);
     const own = vip === undefined ? null : rowOf(vip, view);
-    return {
-      mode: "proxy",
-      otherRegionBytes: null,
-      ...own,
-      name,
-      address,
-      roundTripMs,
-    };
+    return { mode: "proxy", otherRegionBytes: null, ...own, name, address, roundTripMs };
   });
 }
 

@@ -19,12 +19,7 @@ import { EXIT, UsageError } from "../terminal/exit-codes.js";
 import { refOf } from "../objects/vip-address.js";
 
 /** Conditions that must hold for each value of `--for`. */
-const CONDITIONS = {
-  ready: ["Ready"],
-  announced: ["Ready", "Announced"],
-  serving: ["Ready", "Serving"],
-  deleted: [],
-};
+const CONDITIONS = { ready: ["Ready"], announced: ["Ready", "Announced"], serving: ["Ready", "Serving"], deleted: [] };
 type Goal = keyof typeof CONDITIONS;
 
 const LOOK_MS = 250;

@@ -224,11 +224,7 @@ function vipFacts(object: ananta.v1.Object, poolAt: ReadonlyMap<string, ananta.v
     name: metadata.name,
     tenant,
     address,
-    rules: rules.map(({ name, protocol, port }) => ({
-      name,
-      protocol: protocolText(protocol),
-      port,
-    })),
+    rules: rules.map(({ name, protocol, port }) => ({ name, protocol: protocolText(protocol), port })),
     state: serviceProblem(object) ?? "serving",
     members: names.flatMap((name) => {
       const pool = poolAt.get(`${tenant}/${name}`);

@@ -54,10 +54,7 @@ const GROUPS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     certs: "certificates for sites that init has not created",
     "sync-keys": "give each role of this server its own key",
   },
-  Other: {
-    version: "versions of this program and of the Managers",
-    completion: "completion for bash, zsh or fish",
-  },
+  Other: { version: "versions of this program and of the Managers", completion: "completion for bash, zsh or fish" },
 };
 
 /** All commands, in the order in which the help lists them. */

@@ -130,10 +130,5 @@ function claimOf(
     rank,
     isFormer,
   }));
-  return {
-    attempts,
-    stored,
-    problem,
-    former: formerAddress(requester, family),
-  };
+  return { attempts, stored, problem, former: formerAddress(requester, family) };
 }

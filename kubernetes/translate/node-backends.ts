@@ -38,10 +38,7 @@ export function nodeBackends(
   const localNodes = (service: Service, family: AddressFamily): PoolSpec =>
     poolSpec(localMembers(cluster, service, family), service.healthCheckNodePort);
   const sharedPool = (family: AddressFamily): ApiObject =>
-    (shared[family] ??= {
-      metadata: poolMetadata(owner, {}, `nodes-${family}`),
-      backendPool: allNodes(family),
-    });
+    (shared[family] ??= { metadata: poolMetadata(owner, {}, `nodes-${family}`), backendPool: allNodes(family) });
   const ownPool = (service: Service, family: AddressFamily): ApiObject => ({
     metadata: poolMetadata(owner, groupLabels(owner, service), service.key, family),
     backendPool: {

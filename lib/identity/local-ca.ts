@@ -92,10 +92,7 @@ export class LocalCa {
       const hosts = role === "manager" ? [...new Set([server.address, server.name, ...LOOPBACK])] : [];
       const tenant = role === "operator" ? (server.tenant ?? null) : null;
       const identity = { role: tenant === null ? role : "tenant", tenant, name } as const;
-      return {
-        role,
-        pem: await this.sign(identity, server.publicKey, this.certificateSeconds, hosts),
-      };
+      return { role, pem: await this.sign(identity, server.publicKey, this.certificateSeconds, hosts) };
     });
     return Promise.all(issued);
   }

@@ -71,10 +71,7 @@ export async function occupyServer(role: string, { uplink, judge }: ServerUse, l
 }
 
 /** Removes neighbour entries that the kernel keeps for a process that was killed. For `--remove`. */
-export const neighbourRemoval: Removal = {
-  part: "neighbours",
-  remove: () => HostNetwork.shared.removeNeighbours(),
-};
+export const neighbourRemoval: Removal = { part: "neighbours", remove: () => HostNetwork.shared.removeNeighbours() };
 
 /** Rejects with FAILED_PRECONDITION while a process of this `role` runs. For `--remove`. */
 export async function checkStopped(role: string): Promise<void> {

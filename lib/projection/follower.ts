@@ -298,10 +298,7 @@ export class Follower<Out, In extends FromReplica, Item> {
     else if (received.kind === "part") user.staged?.(received.items);
     else if (received.kind === "out-of-step") this.expectView("deltas without the view they change");
     else
-      this.#log.debug("older than what is in force: not applied", {
-        index: update.index,
-        epoch: update.clusterEpoch,
-      });
+      this.#log.debug("older than what is in force: not applied", { index: update.index, epoch: update.clusterEpoch });
   }
 
   /** Asks the newly active stream for the projection, starting after the last update that was received. */

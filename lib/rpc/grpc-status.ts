@@ -208,10 +208,7 @@ function transportError({ code, details: whole }: StatusObject, address: string)
     waited === undefined ? `${address}: ${details}` : `no answer from ${address} within ${Number(waited).toFixed(1)} s`;
   // grpc-js adds the remote address when the request was sent on a connection.
   const wasSent = waited === undefined || details.includes("remote_addr=");
-  return new AnantaError(CODE_OF[code] ?? "INTERNAL", message, {
-    address,
-    ...(wasSent ? {} : { nothingDone: true }),
-  });
+  return new AnantaError(CODE_OF[code] ?? "INTERNAL", message, { address, ...(wasSent ? {} : { nothingDone: true }) });
 }
 
 function first(metadata: Metadata, key: string): string | undefined {

@@ -19,10 +19,7 @@ interface GeneratedMessage<T> {
 
 /** Codec of a message class. Decoded `bytes` fields are views of the input: copy them to keep them. */
 export function codecOf<T>(message: GeneratedMessage<T>): Codec<T> {
-  return {
-    encode: (value) => message.encode(value).finish(),
-    decode: (bytes) => message.decode(bytes),
-  };
+  return { encode: (value) => message.encode(value).finish(), decode: (bytes) => message.decode(bytes) };
 }
 
 /** A generated method, which maps a request to a promise of the decoded response. It names both message classes. */

@@ -93,11 +93,7 @@ function readRest(bytes: Buffer, start: number): Edns | null | undefined {
     if (end > bytes.length) return undefined;
     if (bytes.readUInt16BE(at) === TYPE.OPT) {
       if (!isRoot || edns !== null || !areOptions(bytes, at + 10, end)) return undefined;
-      edns = {
-        udpBytes: bytes.readUInt16BE(at + 2),
-        version: bytes[at + 5]!,
-        dnssecOk: (bytes[at + 6]! & 0x80) !== 0,
-      };
+      edns = { udpBytes: bytes.readUInt16BE(at + 2), version: bytes[at + 5]!, dnssecOk: (bytes[at + 6]! & 0x80) !== 0 };
     }
     at = end;
   }

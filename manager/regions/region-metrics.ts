@@ -32,10 +32,7 @@ export function regionMetrics(
       help: "Checks of regional endpoints by this replica, by result: passed, failed.",
       labels: ["result"],
       read: () =>
-        (["passed", "failed"] as const).map((result) => ({
-          labels: { result },
-          value: regionChecks.counters[result],
-        })),
+        (["passed", "failed"] as const).map((result) => ({ labels: { result }, value: regionChecks.counters[result] })),
     },
     {
       name: "ananta_health_answers_total",

@@ -109,13 +109,7 @@ export class MuxPoolManagement {
     // Messages of two streams can arrive out of order. Index and renewal of one process only grow.
     const index = known !== undefined && known.index > report.index ? known.index : report.index;
     const renewal = known !== undefined && known.renewal > report.renewal ? known.renewal : report.renewal;
-    this.#heard.set(processOf(report), {
-      name: report.name,
-      bootId: report.bootId,
-      index,
-      renewal,
-      heardAtMs: nowMs,
-    });
+    this.#heard.set(processOf(report), { name: report.name, bootId: report.bootId, index, renewal, heardAtMs: nowMs });
   }
 
   /** (I1) Returns the lowest index in force at any live MUX, or null if one has not reported to this leader yet. */

@@ -63,10 +63,7 @@ export function createStages(parts: {
       ...shared,
       policy: VIP_VALIDATION,
       hasRoom: () => true, // this stage proposes nothing itself
-      handle: vipValidation({
-        featureLevel: () => state.featureLevel,
-        next: () => stages.vipConfiguration,
-      }),
+      handle: vipValidation({ featureLevel: () => state.featureLevel, next: () => stages.vipConfiguration }),
     }),
     vipConfiguration: new Stage({ ...shared, policy: VIP_CONFIGURATION, handle: configure }),
     routeManagement: new Stage({ ...shared, policy: ROUTE_MANAGEMENT, handle: propose }),

@@ -124,10 +124,7 @@ function matcherOf({ flow, protocol, vip, dipIds, remote, fromMs, untilMs, ...fi
   if (flow !== undefined) {
     const [source, destination] = [addressWords(flow.source), addressWords(flow.destination)];
     if (source === null || destination === null) return () => false;
-    const ends = {
-      addresses: [source, destination],
-      ports: [flow.sourcePort, flow.destinationPort],
-    } as const;
+    const ends = { addresses: [source, destination], ports: [flow.sourcePort, flow.destinationPort] } as const;
     tests.push((words, at) => isBetween(words, at, ends));
   }
   for (const [text, isOf] of [

@@ -161,10 +161,7 @@ export class SnatPolicies {
     const firstPorts = [...new Set([0, ...acls.edgesOf(named)])].filter((port) => port <= PORT_MAX);
     const classes = firstPorts
       .sort((a, b) => a - b)
-      .map((port) => ({
-        firstPort: port,
-        acl: acls.compile(named, { isIpv6, protocol, port, through: [] }) ?? NOBODY,
-      }))
+      .map((port) => ({ firstPort: port, acl: acls.compile(named, { isIpv6, protocol, port, through: [] }) ?? NOBODY }))
       .filter(({ acl }, at, all) => JSON.stringify(acl) !== JSON.stringify(all[at - 1]?.acl));
     return {
       dipId,
@@ -172,10 +169,7 @@ export class SnatPolicies {
       remotePortMax: Math.min(remotePortMax, (classes[PORT_CLASSES]?.firstPort ?? Infinity) - 1),
       outside: tables.internal.aclOfOthers(tables.dipItem(dipId)?.tenant ?? "", isIpv6),
       classes: classes.slice(0, PORT_CLASSES),
-      groups: groups.map((vips) => ({
-        acl: vips[0]!.filter.acl(isIpv6),
-        sets: this.#setsOf(slot, protocol, vips),
-      })),
+      groups: groups.map((vips) => ({ acl: vips[0]!.filter.acl(isIpv6), sets: this.#setsOf(slot, protocol, vips) })),
     };
   }
 

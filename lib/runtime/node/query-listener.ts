@@ -31,10 +31,7 @@ export async function listenForQueries(address: string, respond: Respond, log: L
     try {
       const udp = await listenUdp(bound.address, bound.port, respond, log);
       tcp.on("error", (error) => log.warn("a connection was not accepted", { error: error.message }));
-      return {
-        address: formatHostPort(bound.address, bound.port),
-        stop: () => stop(tcp, udp, connections),
-      };
+      return { address: formatHostPort(bound.address, bound.port), stop: () => stop(tcp, udp, connections) };
     } catch (caught) {
       await new Promise<void>((resolve) => tcp.close(() => resolve()));
       if (port !== 0 || attempt >= ATTEMPTS) throw caught;

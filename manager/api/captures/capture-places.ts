@@ -76,12 +76,7 @@ export function capturePlan(state: StateMachine, { tenant, dip, vip, host }: Wan
       records.flatMap(({ dipId }) => placesOf(state, dipId)),
     );
     const { tenant: of, name } = found.ref;
-    return {
-      subject: { kind: "Vip", tenant: of, name },
-      muxes,
-      hosts,
-      scope: { vip: found.spec.address },
-    };
+    return { subject: { kind: "Vip", tenant: of, name }, muxes, hosts, scope: { vip: found.spec.address } };
   }
   const found = state.hosts().find(({ name }) => name === host);
   if (found === undefined) throw new AnantaError("NOT_FOUND", `host "${host ?? ""}" has never registered`);

@@ -77,12 +77,7 @@ export function servedPorts(
       });
       const byNat = inboundNat
         .filter(({ name: rule }) => vip.natPorts.some((one) => one.rule === rule && one.dip === dip))
-        .map((nat) => ({
-          vip: name,
-          rule: nat.name,
-          protocol: protocolNumber(nat.protocol),
-          port: nat.backendPort,
-        }));
+        .map((nat) => ({ vip: name, rule: nat.name, protocol: protocolNumber(nat.protocol), port: nat.backendPort }));
       return [...byRule, ...byNat];
     });
 }

@@ -109,9 +109,7 @@ function toWire(m: PeerMessage): ananta.raft.v1.Frame.$Properties {
         },
       };
     case "snapshot-chunk-ack":
-      return {
-        snapshotChunkAck: { term: m.term, digest: digestToWire(m.digest), next: m.next, rewind: m.rewind },
-      };
+      return { snapshotChunkAck: { term: m.term, digest: digestToWire(m.digest), next: m.next, rewind: m.rewind } };
     case "fitness":
       return { fitness: { term: m.term, step: m.step, probeBytes: m.probeBytes, patienceMs: m.patienceMs } };
     default:

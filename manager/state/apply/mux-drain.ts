@@ -24,11 +24,7 @@ export const DRAIN_MUX = defineCommand({
     }
     state.muxes.put({ ...mux, drain: { reason, sinceMs: mux.drain?.sinceMs ?? nowMs } });
     state.projection.muxesChanged();
-    return succeed(context, {
-      kind: "mux-drained",
-      changed: mux.drain === undefined,
-      announcing: announcing(state),
-    });
+    return succeed(context, { kind: "mux-drained", changed: mux.drain === undefined, announcing: announcing(state) });
   },
 });
 
@@ -44,11 +40,7 @@ export const UNDRAIN_MUX = defineCommand({
       state.muxes.put(undrained);
       state.projection.muxesChanged();
     }
-    return succeed(context, {
-      kind: "mux-undrained",
-      changed: drain !== undefined,
-      announcing: announcing(state),
-    });
+    return succeed(context, { kind: "mux-undrained", changed: drain !== undefined, announcing: announcing(state) });
   },
 });
 

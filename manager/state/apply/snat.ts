@@ -176,10 +176,7 @@ function refuseForLackOfPorts(
   };
   if (space.quarantinedCount === 0) {
     const message = `all ports of VIP ${vip.name} are owned, most of them by ${topOwners(context, space)}`;
-    return refuse(context, "SNAT_PORTS_EXHAUSTED", message, {
-      ...facts,
-      reason: "all-owned",
-    });
+    return refuse(context, "SNAT_PORTS_EXHAUSTED", message, { ...facts, reason: "all-owned" });
   }
   const atMs = freeAtMs(space);
   const waitMs = Math.max(0, atMs - context.nowMs);

@@ -22,10 +22,7 @@ export const tenant: Behaviour<Stored<"Tenant">> = {
     state.objects.remove(object);
     tenantChanged(state, object.ref.name);
   },
-  line: {
-    write: (fields) => fields.slice(1),
-    read: (line) => [[line[0], ...line] as unknown as ObjectFields, {}],
-  },
+  line: { write: (fields) => fields.slice(1), read: (line) => [[line[0], ...line] as unknown as ObjectFields, {}] },
 };
 
 function tenantChanged(state: State, name: string): void {

@@ -116,10 +116,7 @@ export function vipItems(sources: ItemSources, vip: VipObject, placed: PlacedVip
 export const isPortLent = (snat: SnatAllocator, vip: IpAddress, protocol: 0 | SnatProtocol, port: number): boolean =>
   protocol !== 0 && snat.space(vip, protocol)?.isLent(rangeOfPort(port)) === true;
 
-export const DISTRIBUTIONS = {
-  clientIpProtocol: DISTRIBUTION_CLIENT_PROTOCOL,
-  clientIp: DISTRIBUTION_CLIENT,
-} as const;
+export const DISTRIBUTIONS = { clientIpProtocol: DISTRIBUTION_CLIENT_PROTOCOL, clientIp: DISTRIBUTION_CLIENT } as const;
 
 export function dipItems(dip: DipRecord): readonly MuxItem[] {
   const { dipId, hostId, locator, tenant } = dip;
