@@ -26,12 +26,12 @@
  * (T1) A host can report only flows of its own DIPs through VIPs of their tenants: the MUX checks the signature with
  * the key of the DIP's host, and compares the tenants of DIP and VIP.
  * (T2) A report of pinned flows adds missing entries, and corrects those that name another DIP of the same locator. It
- * redirects no forwarded flow, except a closed one to its newer handshake. So an old message cannot harm a newer flow.
+ * redirects no forwarded flow, except a closed one to its newer handshake. So an old report cannot harm a newer flow.
  * (T3) An orphaned flow's entry is removed only if it points to this DIP's locator. A UDP flow also keeps its entry
  * while its member accepts new flows of the rule, and a TCP connection while a newer one on its ports is pending.
  * (T4) A MUX that has missed a SYN may keep the entry of an earlier connection with its ports. A report of *opened*
  * flows replaces that entry if it is closed or silent. Other reports do not: they include connections whose client
- * is gone.
+ * is gone. If a late report replaces the entry of a newer connection, its own report or second chance corrects that.
  */
 import { readAddress, writeAddress } from "../packet/address-words.js";
 
@@ -39,8 +39,6 @@ import { readAddress, writeAddress } from "../packet/address-words.js";
 export const HOST_MESSAGE_PORT = 46_803;
 /** Maximum number of flows in one message, which then fits 1,500 bytes with all headers. */
 export const FLOW_LIST_MAX = 32;
-/** A new connection is reported when it has been open for once to twice this time in ms. */
-export const OPENED_AGE_MS = 300;
 
 const HEAD_BYTES = 4;
 const FLOW_BYTES = 40;

@@ -8,7 +8,7 @@ import { DISTRIBUTION_FIVE_TUPLE } from "../../lib/dataplane/flow-hash.js";
 import { OPENED_FLOWS, ORPHANED_FLOWS } from "../../lib/dataplane/host-message.js";
 import { MEMBER_DRAINING, MEMBER_UP } from "../../lib/dataplane/mux-items.js";
 import { ownerOfPort, ruleOf } from "../../lib/dataplane/port-owner.js";
-import { OPENED_AGE_MS, type ReportedFlow } from "../../lib/dataplane/pinned-flows.js";
+import type { ReportedFlow } from "../../lib/dataplane/pinned-flows.js";
 import { NOT_FOUND } from "../../lib/dataplane/word-index.js";
 import { NO_FAULT } from "../../lib/packet/fault.js";
 import { createPacketHeader, type PacketHeader } from "../../lib/packet/header.js";
@@ -19,6 +19,9 @@ import { CLOSED, type FlowTable, HANDED_OVER, HAS_SUCCESSOR, TRUSTED } from "./f
 import type { Handshakes } from "./handshakes.js";
 import type { Pool } from "./pool-table.js";
 import type { MuxTables } from "./tables.js";
+
+/** Idle time in ms after which an entry counts as silent (T4). Its time of last use is up to 500 ms old. */
+const SILENT_MS = 1_000;
 
 /** A flow in a message of a host. `entry`: its valid entry in the flow table, or `NOT_FOUND`. */
 interface Reported {
@@ -170,7 +173,7 @@ export class PinnedFlows {
     return { vipSlot, ports, hash, entry: this.#handshakes.isValid(entry) ? entry : NOT_FOUND, storedMember };
   }
 
-  /** Adds an entry for a pinned flow that has no valid one (T2). False: its VIP is another tenant's (T1). */
+  /** Adds or corrects the entry of a pinned or opened flow (T2, T4). False: its VIP is another tenant's (T1). */
   #learn(flow: Reported, dipSlot: number, hasOpened: boolean, now: number): boolean {
     const { vipSlot, ports, hash, entry: known, storedMember } = flow;
     const { vips, dips, members } = this.#tables;
@@ -185,6 +188,7 @@ export class PinnedFlows {
       ofPool = NOT_FOUND; // the DIP left this pool long ago: the connection is of the rule's former pool
     }
     if (known !== NOT_FOUND) this.#handshakes.answered(known, this.#flow, ofPool, now);
+    else if (hasOpened && ofPool !== NOT_FOUND && this.#isOwner(ofPool, vipId, ports, hash)) return true; // needs none
     const isOtherMember = ofPool !== NOT_FOUND && ofPool !== storedMember;
     const entry =
       known === NOT_FOUND || (isOtherMember && (this.#isHearsay(known) || (hasOpened && this.#isFormer(known, now))))
@@ -209,7 +213,15 @@ export class PinnedFlows {
   /** True if the entry may be of an earlier connection than the one that has just opened with its ports (T4). */
   #isFormer(entry: number, now: number): boolean {
     const flows = this.#flows;
-    return !flows.has(entry, HAS_SUCCESSOR) && (flows.has(entry, CLOSED) || flows.idleMs(entry, now) >= OPENED_AGE_MS);
+    if (flows.successorOf(entry, this.#flow) !== NOT_FOUND) return false;
+    return flows.has(entry, CLOSED) || flows.idleMs(entry, now) >= SILENT_MS;
+  }
+
+  /** True if the segments of `#flow` reach the member without an entry. The flow must have a rule. */
+  #isOwner(member: number, vipId: number, ports: number, hash: number): boolean {
+    const tables = this.#tables;
+    const rule = ruleOf(ownerOfPort(tables, vipId, PROTOCOL_TCP, ports & 0xffff));
+    return member === tables.memberByHash(rule, tables.slotHash(this.#flow, rule, ports, hash));
   }
 
   /**

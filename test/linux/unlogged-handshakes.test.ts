@@ -105,6 +105,15 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
       expect(elapse(200), "the report that makes the MUX drop its entry").toContain(MUX);
     });
 
+    it("passes on the segments of a newer connection with these ports, if they arrive while the agent is late", () => {
+      fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1);
+      fromBackend("FA", BACKEND_ISN + 1, CLIENT_ISN + 1);
+      fromClient("FA", CLIENT_ISN + 1, BACKEND_ISN + 2);
+      fromBackend("A", BACKEND_ISN + 2, CLIENT_ISN + 2);
+      kernel.nowMs += 3_000;
+      expect(fromClient("A", CLIENT_ISN + 1_000_000, OTHER_ACK)).toEqual([OTHER_HOST]);
+    });
+
     it("keeps the handshake through late segments of the former connection with these ports", () => {
       fromClient("A", 1_000, 2_000);
       expect(fromBackend("R", 2_000)).toEqual([]);

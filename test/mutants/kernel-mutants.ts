@@ -271,6 +271,15 @@ export const KERNEL_MUTANTS: readonly Mutant[] = [
     killers: ["test/linux/endpoint-kinds.test.ts"],
   },
   {
+    name: "late-kernel-delivers-to-closed-connection",
+    file: "agent/kernel/bpf/pending-flows.h",
+    program: "host",
+    find: "return pending->closed == BOTH_CLOSED && (meta",
+    replace: "return pending->closed > BOTH_CLOSED && (meta",
+    breaks: "a segment of a newer connection gets its second chance while the agent is late",
+    killers: ["test/linux/unlogged-handshakes.test.ts"],
+  },
+  {
     name: "kernel-takes-port-in-time-wait",
     file: "agent/kernel/bpf/connections.h",
     program: "host",

@@ -31,8 +31,7 @@ import type { FlowLife } from "../flows/flow-life.js";
 import { HALF_OPEN } from "../flows/nat-queues.js";
 import { INBOUND } from "../flows/nat-state.js";
 import type { PinnedFlowReporter } from "../flows/pinned-flows.js";
-import { hasLostEndpoint } from "../flows/reused-entries.js";
-import { hasSeenBackend, isAborted, isReturned } from "../flows/tcp-track.js";
+import { hasAckOfRemote, hasSeenBackend, isAborted, isReturned } from "../flows/tcp-track.js";
 import { FROM_MUX, type HostPacket } from "../host-packet.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
@@ -145,9 +144,10 @@ export class Redispatch {
     if (isReturned(nat, entry)) return true;
     if ((inner.tcpFlags & TCP_ACK) === 0 || !(hasSeenBackend(nat, entry) || nat.history.hasSynAck(entry))) return false;
     const distance = (batch.view.getInt32(inner.transportOffset + TCP_ACKNOWLEDGEMENT) - nat.ackOutside[entry]!) | 0;
-    const wasAborted = isAborted(nat, entry); // by the end of a drain, perhaps without a known ACK
+    const wasAborted = isAborted(nat, entry); // by an operator or the end of a drain, perhaps without a known ACK
     if (distance >= -NEAR_BYTES && distance <= (wasAborted ? IN_FLIGHT_BYTES : NEAR_BYTES)) return false;
-    return nat.direction[entry] === INBOUND && !(wasAborted && hasLostEndpoint(this.#parts, entry));
+    if (nat.direction[entry] !== INBOUND) return false;
+    return !wasAborted || hasAckOfRemote(nat, entry) || this.#services.ofEntry(entry) !== undefined;
   }
 
   // ---- answers of backends, each with a NAT entry; true: the client must not get it ----

@@ -9,7 +9,9 @@
  * A connection that its MUX has dispatched past the owner of its slot is a pinned flow from its beginning. It is
  * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. A connection that second chance has found
  * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
- * These reports call the flows *opened*. With least connections, one at its slot's owner gets such a report, too.
+ *
+ * The first report calls a connection *opened* if this host has seen its SYN (T4). With least connections, one at its
+ * slot's owner gets that report, too, because the previous connection with its ports was probably at another member.
  *
  * All flows that a backend has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
  * claimed (`lib/dataplane/claimed-flows.ts`). A quiet one is only reported: another member may have its ports by now.
@@ -18,7 +20,6 @@
  */
 import { CLAIMED_FLOWS, OPENED_FLOWS, ORPHANED_FLOWS, PINNED_FLOWS } from "../../../lib/dataplane/host-message.js";
 import type { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
-import { OPENED_AGE_MS } from "../../../lib/dataplane/pinned-flows.js";
 import { PROTOCOL_TCP, PROTOCOL_UDP } from "../../../lib/packet/ipv4.js";
 import type { HostParts } from "../host-parts.js";
 import type { MuxMessages } from "../mux-messages.js";
@@ -39,13 +40,16 @@ const ENTRIES_PER_TICK = 4_096;
 /** A flow is in use for this many ms after its last packet. The kernel's packets are seen up to a second late. */
 const IN_USE_MS = 3_000;
 
+/** Interval in ms of the reports of dispatched connections. */
+const DISPATCHED_MS = 300;
 /** Maximum number of half-open entries. More count as a flood and are not reported, to spare the MUXes' tables. */
 const HANDSHAKES_MAX = 256;
 // States of a dispatched connection.
 const IN_HANDSHAKE = 1;
 const LISTED = 2;
-/** Added to the state of a connection that is only reported as opened. */
+// Added to a state. `AT_OWNER`: the connection is not pinned. `FOUND`: it may be old, so it does not count as opened.
 const AT_OWNER = 4;
+const FOUND = 8;
 
 export class PinnedFlowReporter {
   /** Number of pinned flows that the last complete walk found. */
@@ -59,7 +63,7 @@ export class PinnedFlowReporter {
   readonly #claimedReports: FlowReports;
   /** DIPs that have failed a health check, with the number of walks that are left for each. */
   readonly #failed = new Map<number, number>();
-  /** `IN_HANDSHAKE` or `LISTED` by entry; 0: the connection is at the owner of its slot, and needs no report. */
+  /** One of the states above, by entry; 0: the connection is at the owner of its slot, and needs no report. */
   readonly #dispatched: Uint8Array;
   /** Entries of the dispatched connections that opened in this interval (`#opened`) and in the last (`#lasting`). */
   #opened: number[] = [];
@@ -91,7 +95,7 @@ export class PinnedFlowReporter {
 
   /** Notes that second chance has brought a segment of the entry. Call it before the segment is tracked. */
   found(entry: number): void {
-    this.#dispatched[entry] = this.#dispatched[entry]! & ~AT_OWNER || IN_HANDSHAKE; // an entry in use
+    if (!this.#isDispatched(entry)) this.#dispatched[entry] = IN_HANDSHAKE | FOUND;
   }
 
   /** Notes a connection whose SYN this host has not seen. It may have been dispatched. */
@@ -138,12 +142,19 @@ export class PinnedFlowReporter {
     const { nat, answers } = this.#parts;
     const lasting = this.#lasting.filter((entry) => this.#has(entry, LISTED) && !nat.isClosed(entry));
     [this.#lasting, this.#opened] = [this.#opened, []];
-    this.#intervalEndMs = nowMs + OPENED_AGE_MS;
+    this.#intervalEndMs = nowMs + DISPATCHED_MS;
     if (lasting.length === 0) return;
-    const reports = answers.hasOlderMux(nowMs) ? this.#pinnedReports : this.#openedReports;
-    for (const entry of lasting) reports.addEntry(entry);
-    reports.send(out);
-    this.#dueMs = Math.min(this.#dueMs, nowMs + AGAIN_MS);
+    const hasOlderMux = answers.hasOlderMux(nowMs);
+    for (const entry of lasting) {
+      if (!hasOlderMux && !this.#has(entry, FOUND)) this.#openedReports.addEntry(entry);
+      else if (this.#isDispatched(entry)) this.#pinnedReports.addEntry(entry);
+      if (this.#isDispatched(entry)) this.#dueMs = Math.min(this.#dueMs, nowMs + AGAIN_MS);
+    }
+    for (const reports of [this.#openedReports, this.#pinnedReports]) reports.send(out);
+  }
+
+  #isDispatched(entry: number): boolean {
+    return this.#dispatched[entry] !== 0 && !this.#has(entry, AT_OWNER);
   }
 
   #has(entry: number, state: number): boolean {
@@ -206,7 +217,7 @@ export class PinnedFlowReporter {
     const isHandshake = nat.queues.queueOf[entry] === HALF_OPEN;
     // Answered handshakes count, except in a flood: their final ACK may have been lost together with their MUX.
     if (isHandshake && (!hasSeenBackend(nat, entry) || nat.queues.sizes[HALF_OPEN]! > HANDSHAKES_MAX)) return false;
-    if (this.#dispatched[entry] !== 0 && !this.#has(entry, AT_OWNER)) return true;
+    if (this.#isDispatched(entry)) return true;
     if (nat.vip(entry) === tables.address[nat.dipSlot(entry)]) return false; // from backend to backend
     return !reserved.isHairpin(nat.remote(entry)) && !this.#chance.reaches(entry, nowMs);
   }

@@ -286,8 +286,7 @@ static __always_inline enum verdict classify_request(struct __sk_buff *skb, stru
   if (is_first && ((pending && pending->stage == OUTBOUND) || is_ambiguous(meta, endpoint)) &&
       !is_agent_late(state, now))
     return FOR_AGENT;
-  if (pending && is_of_client(pending, meta) && is_of_newer(meta, pending))
-    pending->stage = WITH_AGENT; // second chance
+  if (pending && is_of_client(pending, meta) && is_of_newer(meta, pending)) pending->stage = WITH_AGENT;
   if (pending && !(is_of_client(pending, meta) && is_pending(pending, state, now))) pending = 0;
   if (is_first && !is_carrier(endpoint) && !frees_ports(meta, endpoint, &inside)) return FOR_AGENT;
   if (is_first ? !begin_flow(skb, meta, endpoint, &inside, pending, state)

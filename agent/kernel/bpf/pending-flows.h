@@ -146,8 +146,8 @@ static __always_inline bool is_distant_reset(const struct packet_meta *meta, con
   return meta->tcp_flags & TCP_RST && !ends_older && meta->sequence - next[0] + RESET_BEHIND_MAX > RESET_RANGE;
 }
 
-// True for a client's ACK whose numbers are both far from those of the closed connection with its ports. It belongs to
-// a newer connection at another backend, and comes from a MUX that has missed that SYN.
+// True for a client's ACK whose numbers are both far from those of the closed connection with its ports. It may be of
+// a newer connection at another backend, whose SYN the MUX has missed. The agent must then give it a second chance.
 static __always_inline bool is_of_newer(const struct packet_meta *meta, const struct pending_flow *pending) {
   const __u32 *next = pending->tcp_state.next;
   return pending->closed == BOTH_CLOSED && (meta->tcp_flags & (TCP_ACK | TCP_RST)) == TCP_ACK &&

@@ -8,8 +8,20 @@ import { PacketBatch } from "../../../lib/dataplane/packet-batch.js";
 import { readFlowList } from "../../../lib/dataplane/pinned-flows.js";
 import { MAPPED_WORD } from "../../../lib/packet/header.js";
 import { IP_IN_IP } from "../../../lib/packet/tunnel.js";
-import { address, encapsulate, packetsOf, readEncapsulated, tcp } from "../../packet/packet-kit.js";
-import { AgentBench, DIP, dipItem, HOST, MUX, muxItem, remove, type Sent, upsert, VIP } from "./agent-kit.js";
+import { address, encapsulate, packetsOf, read, readEncapsulated, tcp } from "../../packet/packet-kit.js";
+import {
+  AgentBench,
+  DIP,
+  dipItem,
+  endpointItem,
+  HOST,
+  MUX,
+  muxItem,
+  remove,
+  type Sent,
+  upsert,
+  VIP,
+} from "./agent-kit.js";
 
 const KEY = Uint8Array.from({ length: 16 }, (_, at) => at);
 const CLIENT = "198.51.100.7:40000";
@@ -89,21 +101,49 @@ describe("a connection whose slot has gone to another host", () => {
     expect([300, 300].flatMap((ms) => reports(bench.elapse(ms)))).toEqual([`${MUX}: 40000`]);
   });
 
-  it.each([
-    ["as opened to a MUX of this release", markOfProbe(null), OPENED_FLOWS],
-    ["as pinned to a MUX of release 0.4.0", Uint8Array.of(2, 0, 1, 0, 0, 0, 0, 0), PINNED_FLOWS],
-  ])("is then reported %s", (_, agentMark, kind) => {
-    const bench = moved({});
-    const probes = new PacketBatch();
-    const probe = { kind: HOST_PROBE, hostId: 1, sequence: 1, muxMark: new Uint8Array(8), agentMark } as const;
-    const words = (text: string) => Int32Array.of(0, 0, MAPPED_WORD, address(text));
-    appendHostProbe(probes, probe, words(MUX), words(DIP), IP_IN_IP);
-    bench.wire(packetsOf(probes)[0]!);
-    for (const ms of [20, 1_000, 5_000]) bench.elapse(ms);
-    bench.wire(encapsulate(tcp(CLIENT, `${VIP}:80`, "A"), NEWER, DIP));
-    const sent = [300, 300].flatMap((ms) => bench.elapse(ms).toWire);
-    expect(sent.filter(isAboutFlows).map(kindOf)).toEqual([kind]);
+  describe("with least connections", () => {
+    const RULE_WITH_COUNTS = [RULE[0]!, { ...RULE[1]!, dispatch: { leastConnections: true } } as HostItem];
+    function atOwner(): AgentBench {
+      const bench = connected([CLIENT], [...RULE_WITH_COUNTS, ...owned(1, 1, DIP)]);
+      bench.fromBackend(tcp(`${DIP}:8080`, CLIENT, "A"));
+      return bench;
+    }
+    const kindsIn = (bench: AgentBench, ...steps: readonly number[]) =>
+      steps.flatMap((ms) => bench.elapse(ms).toWire.filter(isAboutFlows).map(kindOf));
+
+    it.each([
+      ["is reported once, as opened", markOfProbe(null), [OPENED_FLOWS]],
+      ["is not reported to a MUX of release 0.4.0", Uint8Array.of(2, 0, 1, 0, 0, 0, 0, 0), []],
+    ])("%s, while its host owns the slot", (_, agentMark, kinds) => {
+      const bench = atOwner();
+      const probes = new PacketBatch();
+      const probe = { kind: HOST_PROBE, hostId: 1, sequence: 1, muxMark: new Uint8Array(8), agentMark } as const;
+      const words = (text: string) => Int32Array.of(0, 0, MAPPED_WORD, address(text));
+      appendHostProbe(probes, probe, words(MUX), words(DIP), IP_IN_IP);
+      bench.wire(packetsOf(probes)[0]!);
+      expect(kindsIn(bench, 20, 300, 300, 1_000, 5_000, 61_000)).toEqual(kinds);
+    });
+
+    it("is reported as pinned after second chance, because its client may be gone", () => {
+      const bench = atOwner();
+      kindsIn(bench, 20, 300, 300);
+      bench.change(...owned(2, 9, NEWER).map(upsert));
+      kindsIn(bench, 20, 1_000, 5_000);
+      bench.wire(encapsulate(tcp(CLIENT, `${VIP}:80`, "A"), NEWER, DIP));
+      expect(kindsIn(bench, 300, 300, 61_000)).toEqual([PINNED_FLOWS, PINNED_FLOWS]);
+    });
   });
+
+  it.each([{ redispatch: true }, undefined])(
+    "gives way to a newer one after its drain, with dispatch %j",
+    (dispatch) => {
+      const bench = connected([CLIENT], [RULE[0]!, { ...RULE[1]!, dispatch } as HostItem, ...owned(1, 1, DIP)]);
+      bench.change(...owned(2, 9, NEWER).map(upsert), upsert({ ...endpointItem(80, 8_080), ended: true } as HostItem));
+      expect(bench.elapse(20).toBackend.map((packet) => read(packet).flags)).toEqual(["R"]);
+      const { toWire } = bench.fromMux(tcp(CLIENT, `${VIP}:80`, "A", { sequence: 1e9, acknowledgement: 1e9 }));
+      expect(toWire.map((packet) => read(packet).destination)).toEqual([NEWER]);
+    },
+  );
 
   it("is reported at once if it may have been dispatched before the agent's start", () => {
     expect(reports(moved({ hasSeenHandshake: false }).elapse(20))).toEqual([`${MUX}: 40000`]);

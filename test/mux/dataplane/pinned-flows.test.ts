@@ -82,8 +82,8 @@ describe("a report of a connection whose ports have an entry for another member"
 
   it.each([
     ["replaces a closed entry if the connection has just opened", OPENED_FLOWS, "FA", 0, true],
-    ["replaces a silent entry if the connection has just opened", OPENED_FLOWS, "A", 300, true],
-    ["leaves an entry in use, whose connection may be newer than the report", OPENED_FLOWS, "A", 0, false],
+    ["replaces a silent entry if the connection has just opened", OPENED_FLOWS, "A", 1_000, true],
+    ["leaves an entry in use, whose connection may be newer than the report", OPENED_FLOWS, "A", 499, false],
     ["leaves a half-closed, silent entry if the connection may be old", PINNED_FLOWS, "FA", 60_000, false],
   ])("%s", (_, kind, lastFlags, silentMs, isReplaced) => {
     const [other = 0] = connect(lastFlags, silentMs);
@@ -96,6 +96,19 @@ describe("a report of a connection whose ports have an entry for another member"
     for (const other of others) bench.send(message(other, other, { kind: OPENED_FLOWS }));
     expect(segmentTo(80)).toEqual([locatorOf(others[1]!)]);
   });
+});
+
+it("an opened connection gets an entry only if the tables lead to another member", () => {
+  const [owner] = segmentTo(80);
+  const entries = [1, 2, 3]
+    .toSorted((a, b) => Number(locatorOf(b) === owner) - Number(locatorOf(a) === owner))
+    .map((dipId) => {
+      bench.send(message(dipId, dipId, { kind: OPENED_FLOWS }));
+      const ends = { source: "198.51.100.7" as IpAddress, sourcePort: 40_000, destination: VIP as IpAddress };
+      const { why } = bench.mux.explain({ protocol: 6, ...ends, destinationPort: 80 }, { nowMs: bench.nowMs });
+      return why.startsWith("the flow table has it");
+    });
+  expect(entries).toEqual([false, true, true]);
 });
 
 describe("an explanation", () => {
