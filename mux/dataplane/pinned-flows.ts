@@ -188,7 +188,7 @@ export class PinnedFlows {
       ofPool = NOT_FOUND; // the DIP left this pool long ago: the connection is of the rule's former pool
     }
     if (known !== NOT_FOUND) this.#handshakes.answered(known, this.#flow, ofPool, now);
-    else if (hasOpened && ofPool !== NOT_FOUND && this.#isOwner(ofPool, vipId, ports, hash)) return true; // needs none
+    if (hasOpened && storedMember === NOT_FOUND && this.#needsNoEntry(ofPool, vipId, ports, hash)) return true;
     const isOtherMember = ofPool !== NOT_FOUND && ofPool !== storedMember;
     const entry =
       known === NOT_FOUND || (isOtherMember && (this.#isHearsay(known) || (hasOpened && this.#isFormer(known, now))))
@@ -217,11 +217,13 @@ export class PinnedFlows {
     return flows.has(entry, CLOSED) || flows.idleMs(entry, now) >= SILENT_MS;
   }
 
-  /** True if the segments of `#flow` reach the member without an entry. The flow must have a rule. */
-  #isOwner(member: number, vipId: number, ports: number, hash: number): boolean {
+  /** True if `#flow` is at the member that owns its Maglev slot, and the stick table names no other one. */
+  #needsNoEntry(member: number, vipId: number, ports: number, hash: number): boolean {
     const tables = this.#tables;
+    if (member === NOT_FOUND) return false;
     const rule = ruleOf(ownerOfPort(tables, vipId, PROTOCOL_TCP, ports & 0xffff));
-    return member === tables.memberByHash(rule, tables.slotHash(this.#flow, rule, ports, hash));
+    const slotHash = tables.slotHash(this.#flow, rule, ports, hash);
+    return member === tables.rules.pool(rule).select(slotHash) && member === tables.memberByHash(rule, slotHash);
   }
 
   /**

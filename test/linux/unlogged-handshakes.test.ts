@@ -105,13 +105,29 @@ describe.skipIf(!isRoot)(`a host (${needsRoot})`, () => {
       expect(elapse(200), "the report that makes the MUX drop its entry").toContain(MUX);
     });
 
-    it("passes on the segments of a newer connection with these ports, if they arrive while the agent is late", () => {
+    function closeConnection(): void {
       fromClient("A", CLIENT_ISN + 1, BACKEND_ISN + 1);
       fromBackend("FA", BACKEND_ISN + 1, CLIENT_ISN + 1);
       fromClient("FA", CLIENT_ISN + 1, BACKEND_ISN + 2);
       fromBackend("A", BACKEND_ISN + 2, CLIENT_ISN + 2);
+    }
+
+    it("passes on the segments of a newer connection with these ports, if they arrive while the agent is late", () => {
+      closeConnection();
+      kernel.isAgentLate = true;
       kernel.nowMs += 3_000;
       expect(fromClient("A", CLIENT_ISN + 1_000_000, OTHER_ACK)).toEqual([OTHER_HOST]);
+    });
+
+    it("tracks the next connection with these ports as open, if its SYN is not logged", () => {
+      closeConnection();
+      elapse(20);
+      sendSyn(false);
+      fromBackend("SA", OTHER_ACK - 1, CLIENT_ISN + 1);
+      fromClient("A", CLIENT_ISN + 1, OTHER_ACK);
+      elapse(2_000);
+      expect(fromClient("A", CLIENT_ISN + 1, OTHER_ACK + 1_000_000)).toEqual(["backend"]);
+      expect(host.agent.findFlows({ state: "open" }, 10, host.nowMs).flows).toHaveLength(1);
     });
 
     it("keeps the handshake through late segments of the former connection with these ports", () => {

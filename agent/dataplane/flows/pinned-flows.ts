@@ -10,8 +10,8 @@
  * reported if it lasts for 0.3 to 0.6 s. Second chance finds a younger one. A connection that second chance has found
  * is reported in the same way, so that it does not depend on the other hosts of that search for the rest of its life.
  *
- * The first report calls a connection *opened* if this host has seen its SYN (T4). With least connections, one at its
- * slot's owner gets that report, too, because the previous connection with its ports was probably at another member.
+ * The report after 0.3 to 0.6 s calls a dispatched connection *opened* (T4). With least connections, one at its slot's
+ * owner gets that report, too, because the previous connection with its ports was probably at another member.
  *
  * All flows that a backend has answered or begun on a port with `sendFirst` count as pinned flows. Those in use are
  * claimed (`lib/dataplane/claimed-flows.ts`). A quiet one is only reported: another member may have its ports by now.

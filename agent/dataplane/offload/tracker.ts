@@ -217,7 +217,7 @@ export class Tracker {
 
   /**
    * Ends the packet's entry if it is that of an earlier connection: the backend has seen another port of the client, or
-   * has completed a handshake since it refused one.
+   * has completed a handshake since it refused or closed one.
    */
   #endIfFormer(cookie: number, portInside: number, nowMs: number): void {
     const { nat, tables, sources } = this.#parts;
@@ -225,7 +225,8 @@ export class Tracker {
     const hasOtherPort = tables.carriers.has(slot)
       ? sources.hasOther(entry, loggedSource)
       : nat.remotePortInside(entry) !== portInside;
-    const isFormer = hasOtherPort || (isOfEstablished(cookie) && isReturned(nat, entry));
+    const isOver = isAborted(nat, entry) ? isReturned(nat, entry) : nat.isClosed(entry);
+    const isFormer = hasOtherPort || (isOfEstablished(cookie) && isOver);
     if (!isFormer || nat.direction[entry] !== INBOUND) return;
     this.#stages.life.end(entry, nat.isClosed(entry) ? endOf(nat, entry) : END_REPLACED, nowMs);
     this.#packet.entry = NOT_FOUND;

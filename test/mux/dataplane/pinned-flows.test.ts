@@ -91,6 +91,15 @@ describe("a report of a connection whose ports have an entry for another member"
     expect(segmentTo(80).includes(locatorOf(other))).toBe(isReplaced);
   });
 
+  it("replaces the entry of a member whose drain has ended, also at the slot's owner", () => {
+    const [other = 0] = connect("FA", 0);
+    const ended = [1, 2, 3].find((dipId) => locatorOf(dipId) === segmentTo(80)[0])!;
+    const [left, staying] = equalMembers(ended, other) as [MuxPoolMember, MuxPoolMember];
+    bench.change(upsert(poolItem({ ...left, state: MEMBER_ENDED }, staying)));
+    bench.send(message(other, other, { kind: OPENED_FLOWS }));
+    expect(segmentTo(80)).toEqual([locatorOf(other)]);
+  });
+
   it("gives way to the next one, which a late MUX reads at the same time", () => {
     const others = connect("FA", 0);
     for (const other of others) bench.send(message(other, other, { kind: OPENED_FLOWS }));
