@@ -74,6 +74,8 @@ const OF_ONE_POOL = [
 const LOOK_MS = 500;
 /** Time in ms to wait before a new VIP is judged: MUXes report their state once a second. */
 const REPORT_MS = 1_200;
+/** Time in ms to wait for a further MUX that is late, as after an election, before one is called the only MUX. */
+const LATE_MUX_MS = 5_000;
 
 const HEALTH_CHECKS_HELP = `
 Health checks (--probe); without a port they take the first exposed one:
@@ -348,7 +350,9 @@ function watchServices(context: Context, command: Command, { exposure, done, add
       const url = port ? urlOf(address, port) : address;
       services.push({ ...common, url, isOutbound: port === null, backends, failingOpen: port && failingOpen(pool) });
     }
-    const isOver = isHealthChecked && services.every(isSettled);
+    const usable = view.muxes.filter(({ mux }) => mux.state !== "lost" && !mux.drain);
+    const awaitsMux = common.onlyMuxes.length > 0 && usable.length > 1 && passedMs < LATE_MUX_MS;
+    const isOver = isHealthChecked && !awaitsMux && services.every(isSettled);
     const awaited = isOver ? null : "checking the address and the backends";
     const ofCarriers = pools.flatMap(({ status }) =>
       status.conditions.flatMap(({ type, reason, message }) =>

@@ -183,6 +183,19 @@ describe("expose", () => {
     ]);
   });
 
+  test("waits for a second MUX that is late, before it calls the first the only one", async () => {
+    const { site, ok } = await begin("late MUX");
+    await ok("expose web --port 80 --to host-1,host-2");
+    site.world.pause("mux-2");
+    await site.advance(1_200);
+    // The MUX misses its next renewals, but keeps its lease.
+    const untilMs = site.nowMs + 600;
+    site.add({ tick: (nowMs) => void (nowMs >= untilMs && site.world.resume("mux-2")) });
+    expect(lastLines(await ok("expose web --port 80"))).toEqual([
+      `http://10.0.0.50/ is served by 2 of 2 backends, ${SURVIVES}`,
+    ]);
+  });
+
   test("says when one MUX carries everything, and when the address is not announced", async () => {
     const { ok, run } = await begin("one MUX");
     await ok("mux drain mux-2");
