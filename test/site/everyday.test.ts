@@ -190,7 +190,11 @@ describe("expose", () => {
     await site.advance(1_200);
     // The MUX misses its next renewals, but keeps its lease.
     const untilMs = site.nowMs + 600;
-    site.add({ tick: (nowMs) => void (nowMs >= untilMs && site.world.resume("mux-2")) });
+    site.add({
+      tick(nowMs) {
+        if (nowMs >= untilMs) site.world.resume("mux-2");
+      },
+    });
     expect(lastLines(await ok("expose web --port 80"))).toEqual([
       `http://10.0.0.50/ is served by 2 of 2 backends, ${SURVIVES}`,
     ]);
