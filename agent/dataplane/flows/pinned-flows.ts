@@ -89,7 +89,7 @@ export class PinnedFlowReporter {
   }
 
   /** Records whether the MUX sent the entry's SYN to another backend than the owner of its Maglev slot. */
-  setDispatched(entry: number, isIt: boolean, hasLeastConnections = false): void {
+  setDispatched(entry: number, isIt: boolean, hasLeastConnections: boolean): void {
     this.#dispatched[entry] = isIt ? IN_HANDSHAKE : hasLeastConnections ? IN_HANDSHAKE | AT_OWNER : 0;
   }
 
