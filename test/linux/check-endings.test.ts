@@ -5,8 +5,9 @@
 import { execFileSync } from "node:child_process";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import type { TlsSession } from "../../agent/health/health-checker.js";
+import { TcpAttempt } from "../../agent/health/tcp-attempt.js";
 import { openTls } from "../../agent/health/tls-session.js";
 import { removeFromInterfaces } from "../../agent/io/removal.js";
 import type { PoolId } from "../../lib/core/brands.js";
@@ -168,8 +169,12 @@ describe.skipIf(!isRoot)(`the end of a health check (${needsRoot})`, () => {
       nft("table inet strict { chain in { type filter hook input priority 0; ct state invalid drop; }; }"),
     );
     await serve(["answers, and closes after the client", "answers, and never closes"], ["no fault"]);
+    // The services stall with this process. So the time that they have to close must not run until they read the FIN.
+    const timers = vi.spyOn(TcpAttempt.prototype, "tick").mockReturnValue();
+    onTestFinished(() => timers.mockRestore());
     check();
     await eventually(() => expect(titles(({ service }) => service.orderlyEnds !== 1)).toEqual([]));
+    timers.mockRestore();
     expect(titles(({ kind, service }) => !service.received.startsWith(kind.fields.sendText ?? ""))).toEqual([]);
     await untilIdle();
     await expectNothingLeft();

@@ -157,6 +157,18 @@ describe("a TCP check", () => {
     expect(backend.vm.connectionCount).toBe(0);
   });
 
+  it("gives the service half a second between its FIN and its reset", () => {
+    const backend = new CheckedBackend(healthCheckItem());
+    const times = { finMs: NaN, resetMs: NaN };
+    backend.vm.listen(8_080 as Port, {
+      received: () => undefined,
+      peerClosed: () => (times.finMs = backend.bench.nowMs),
+      ended: () => (times.resetMs = backend.bench.nowMs),
+    });
+    backend.run(2);
+    expect(times.resetMs - times.finMs).toBe(500);
+  });
+
   it("comes from a fixed address, from a new port each time, and leaves no connection open", () => {
     const backend = new CheckedBackend(healthCheckItem());
     const ports = new Set<number>();
